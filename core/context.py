@@ -1,4 +1,4 @@
-"""The context of a run: what a job knows of itself, and its steps, waits and progress."""
+"""The context of a running job: its metadata, durable steps, waits, stream and progress."""
 
 from __future__ import annotations
 
@@ -30,26 +30,29 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 P = ParamSpec("P")
 PROGRESS_MESSAGE_MAX: Final = 500
-"""Limit of a progress message, in characters."""
+"""The maximum length of a progress message, in characters."""
 
 
 class JobContext(NamedTuple):
-    """What a run knows of itself.
+    """A running job's metadata and durable operations. Get it from `current_job()` or `Job.context`.
 
     Attributes:
-        job_id: the idempotency key: the same at every attempt.
-        token: the fencing token, (epoch, seq): larger at every later assignment. Give it to systems that you write to,
-            and let them refuse a smaller one.
-        attempt: 1 at the first try.
-        losses: how often a node died under this job.
-        timeout_s: the attempt's time limit in seconds.
-        deadline_boot_s: the same as an instant of CLOCK_BOOTTIME.
-        headers: what the push gave along.
-        tags: likewise, or what the job's class says.
-        steps_of: gives what does as `step` says, for this run.
-        tenant: whom the job is for; its children inherit that.
-        at_most_once: the job never starts twice, so it can't sleep.
-        serial: the job's serial key, if it has one.
+        job_id: The job's id. It is the same in every attempt, so use it as an idempotency key.
+        token: The fencing token, which grows with each assignment. Pass it to systems that you write to, so that they
+            can reject an older one.
+        name: The job's registered name.
+        queue: The name of the job's queue.
+        attempt: The number of this attempt, starting at 1.
+        losses: The number of executions that were lost because their node died.
+        timeout_s: The attempt's time limit in seconds.
+        deadline_boot_s: The time at which the attempt times out, in seconds of CLOCK_BOOTTIME.
+        headers: The headers given with the push.
+        report: Internal: the executor's callback for `progress`.
+        tags: The tags given with the push or in the job's definition.
+        steps_of: Internal: the executor's implementation of steps and waits.
+        tenant: The job's tenant, if any. Child jobs inherit it.
+        at_most_once: True if the job never starts twice. Such a job can't sleep or wait.
+        serial: The job's serial key, if any.
     """
 
     job_id: str
@@ -69,132 +72,243 @@ class JobContext(NamedTuple):
     serial: str | None = None
 
     def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Call a function once for this job: later attempts get what it returned, and don't call it again.
+        """Run a function as a durable step: store its result, and reuse that on later attempts.
 
-        What it returned is written into the job's store before this returns, which waits for a store that is away. If
-        the process dies between the call and that, the next attempt calls again: so give the function something to
-        recognise the job by, such as `job_id`. What can't be kept fails the job for good: a retry would call again.
+        The result is stored before this returns; if the store is unavailable, this waits. If the process dies before
+        that, the function runs again, so give other systems `job_id` as an idempotency key. A result that can't be
+        stored fails the job permanently, since a retry would repeat the call.
 
-        If the function raises, and the job catches that and goes on to another step or wait, later runs raise the same
-        error here and do not call the function. An error that ends the attempt is not remembered.
+        If the job catches the function's exception and goes on to another step or wait, later executions raise the same
+        exception here without calling the function. An exception that ends the attempt is not stored.
 
         Args:
-            name: of the step; it comes once in a run.
-            function: a plain function; `astep` is for coroutines.
-            *args: what it is called with.
-            **kwargs: likewise.
+            name: The step's name, 1 to 200 characters and unique within the job. In a loop, include the index.
+            function: A synchronous function. Use `astep` for coroutines.
+            *args: Positional arguments for `function`.
+            **kwargs: Keyword arguments for `function`.
 
         Returns:
-            What the function returned, as plain data, or of the type that it is annotated with.
+            The function's result: plain data, which may hold UUIDs, dates and times, or its annotated return type.
 
         Raises:
-            PermanentError: Raised when the name comes twice in this run, or the function is async.
-            Unserialisable: Raised when what it returned is neither plain data nor annotated.
-            StepFailed: Raised when a function with `@callboard.step` has used up its attempts.
-            PayloadTooLarge: Raised when it has more than 64 MiB, and CALLBOARD_RESULTS is not set.
-            StaleToken: Raised when the job runs elsewhere by now.
-            StoreUnavailable: Raised when the store was away until the job's time limit.
-            InvalidArgument: Raised when the node's store is in memory: no job can reach it.
+            PermanentError: The name was already used in this execution, or `function` is async.
+            Unserialisable: The result is neither plain data nor of an annotated type.
+            StepFailed: A function decorated with `@callboard.step` has used up its attempts.
+            PayloadTooLarge: The encoded result exceeds 64 MiB. With CALLBOARD_RESULTS there is no limit, except for
+                just under 2 GiB if payloads are encrypted.
+            StaleToken: The job has been reassigned.
+            StoreUnavailable: The store stayed unreachable until the job's timeout.
+            InvalidArgument: The name is invalid, or the node uses the memory store, which its jobs can't reach.
+
+        Example:
+            >>> @callboard.job
+            ... def settle(order_id: int) -> None:
+            ...     job = callboard.current_job()
+            ...     job.step("charge", print, "charging order", order_id)
+            ...     if job.attempt == 1:
+            ...         raise ConnectionError
+            ...     print("done at attempt", job.attempt)
+            >>> job_id = queue.push(settle.bind(17))
+            >>> _ = callboard.testing.drain(queue, delayed=True)
+            charging order 17
+            done at attempt 2
         """
         return cast("T", self._steps().call(name, function, args, kwargs))
 
     async def astep(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """As `step`, for async jobs: awaits what the function returns, and the loop goes on while it is written."""
+        """Await a function as a durable step, and store its result without blocking the event loop.
+
+        It has the guarantees, limits and exceptions of `step`.
+
+        Args:
+            name: The step's name, unique within the job.
+            function: A function that returns an awaitable.
+            *args: Positional arguments for `function`.
+            **kwargs: Keyword arguments for `function`.
+
+        Returns:
+            The awaited result, from this attempt or an earlier one.
+        """
         return cast("T", await self._steps().acall(name, function, args, kwargs))
 
     def sleep(self, name: str, after: float | timedelta | datetime) -> None:
-        """End this run, and have the job run again from its top when the time has come: then this returns.
+        """Sleep durably, without holding a slot or using up an attempt.
 
-        Meanwhile it holds no slot. It costs no attempt. The time counts from the first call, whatever later ones say.
+        This ends the current execution. When the time has come, the job runs again from the top and this call returns,
+        so put earlier side effects in steps. The first call fixes the wake-up time.
 
         Args:
-            name: of the sleep; it comes once in a run.
-            after: seconds or timedelta, or the aware datetime at which it is over.
+            name: The sleep's name, unique within the job.
+            after: A duration in seconds or as a timedelta, or the aware datetime at which to wake up.
 
         Raises:
-            Asleep: Raised to leave the job's function; let it through.
-            InvalidArgument: Raised when the time is none, or more than ten years ahead.
-            PermanentError, StaleToken, StoreUnavailable: Raised as by `step`.
+            Asleep: The job is being suspended. Do not catch this.
+            InvalidArgument: `after` is not a valid time, or is more than ten years ahead.
+            PermanentError: The name was already used in this execution.
+            StaleToken: The job has been reassigned.
+            StoreUnavailable: The store stayed unreachable until the job's timeout.
+
+        Example:
+            >>> @callboard.job
+            ... def remind() -> None:
+            ...     callboard.current_job().sleep("a day", 86_400)
+            ...     print("reminder sent")
+            >>> job_id = queue.push(remind.bind())
+            >>> _ = callboard.testing.drain(queue, delayed=True)
+            reminder sent
         """
         self._steps().wait("sleep", name, after)
 
     def receive(self, name: str, timeout: float | timedelta | None = None, default: Any = None) -> Any:
-        """The value of the event that `queue.send` gave this job or its workflow; until it is there the job sleeps.
+        """Wait for an event that `queue.send` sends to this job or its workflow.
+
+        Until the event arrives, the job is suspended as in `sleep`, whose exceptions apply too.
 
         Args:
-            name: of the event; it comes once in a run.
-            timeout: seconds or timedelta from the first call on; None waits for as long as it takes.
-            default: what is returned once that time is over. From then on no event of this name is taken.
+            name: The event's name. A job can receive each name once.
+            timeout: Seconds or a timedelta, counted from the first call. After it, the event is no longer accepted. The
+                default, None, waits indefinitely.
+            default: The value to return after the timeout.
 
-        Raises as `sleep`.
+        Returns:
+            The event's value, or `default`.
+
+        Example:
+            >>> @callboard.job
+            ... def refund() -> None:
+            ...     print(callboard.current_job().receive("decision", timeout=3600, default="rejected"))
+            >>> job_id = queue.push(refund.bind())
+            >>> queue.send(job_id, "decision", "approved")
+            True
+            >>> _ = callboard.testing.drain(queue)
+            approved
         """
         return self._steps().wait("receive", name, timeout, default)
 
     def run(self, name: str, what: Any, /, **options: Any) -> Any:
-        """Push a job or a workflow, once for this job; sleep until it has ended, and return its result.
+        """Start a child job or workflow, wait for it, and return its result.
+
+        The child is pushed once, however often this job is retried. Until it ends, this job is suspended as in `sleep`.
+        The exceptions of `sleep` and `queue.push` apply too.
 
         Args:
-            name: as of a step.
-            what: as for `queue.push`.
-            options: likewise, but for id and unique. It has this job's tenant unless it names one. With
-                `parent_close_policy="cancel"` it is cancelled when this job fails for good, expires or is cancelled.
+            name: A name for this call, unique within the job.
+            what: A `Job` instance, `function.bind(...)`, or a `Workflow`.
+            **options: The options of `queue.push`, except `id` and `unique`. The tenant defaults to this job's. With
+                `parent_close_policy="cancel"`, the child is cancelled when this job fails permanently, expires or is
+                cancelled.
+
+        Returns:
+            The child's result.
 
         Raises:
-            JobFailed: Raised when it has failed for good, was cancelled, or is gone.
+            JobFailed: The child failed permanently, was cancelled, or no longer exists.
 
-        Raises as `sleep` and `queue.push`, too.
+        Example:
+            >>> @callboard.job
+            ... def area(side: int) -> None:
+            ...     print(callboard.current_job().run("square", square.bind(side)))
+            >>> job_id = queue.push(area.bind(4))
+            >>> _ = callboard.testing.drain(queue)
+            16
         """
         return self._steps().wait("run", name, what, options)
 
     def wait_first(self, name: str, choices: Mapping[str, Any],
                    timeout: float | timedelta | None = None) -> tuple[str | None, Any]:
-        """Sleep until the first of several events or child jobs is there. The other children are cancelled.
+        """Wait for the first of several events or child jobs, and cancel the other children.
+
+        Meanwhile the job is suspended as in `sleep`.
 
         Args:
-            name: As of a step.
-            choices: Up to 100 of `callboard.event(name)`, jobs and workflows, each under a key.
-            timeout: Seconds or a timedelta from the first call on. None waits for as long as it takes.
+            name: A name for this call, unique within the job.
+            choices: Up to 100 events (`callboard.event(name)`), jobs or workflows, each under a key.
+            timeout: Seconds or a timedelta, counted from the first call. The default, None, waits indefinitely.
 
         Returns:
-            The key of the first one and its value, the same in every run; `(None, None)` after the timeout.
+            The winner's key and value, which are the same in every execution, or `(None, None)` after the timeout.
 
         Raises:
-            JobFailed: The first one to end is a child that has failed.
+            JobFailed: The first to end was a child that failed.
         """
         return cast("tuple[str | None, Any]", self._steps().wait("wait_first", name, choices, timeout))
 
     def compensate(self, name: str, what: Any, /, **options: Any) -> None:
-        """Name a job that is pushed if this one fails for good, expires, or is cancelled or purged.
+        """Register a saga compensation: a job to run if this one fails permanently, expires, or is cancelled or purged.
 
-        A job's compensations, up to 100, run one by one, the last first. Call this before the step that it undoes.
+        A job can have up to 100, which run one at a time in reverse order. Call this before the step that it undoes.
 
         Args:
-            name: As of a step.
-            what: A Job instance, or `function.bind(...)`. It may find nothing to undo, and may run twice.
-            options: Those of `queue.push`, but for id, unique and eta.
+            name: A name for this call, unique within the job.
+            what: A `Job` instance or `function.bind(...)`. It may find nothing to undo, and may run twice.
+            **options: The options of `queue.push`, except `id`, `unique` and `eta`.
         """
         self._steps().wait("compensate", name, what, options)
 
     def asleep(self, name: str, after: float | timedelta | datetime) -> Coroutine[Any, Any, None]:
-        """As `sleep`, for async jobs. If it is never awaited, the job fails."""
+        """Sleep durably in an async job. See `sleep`.
+
+        Args:
+            name: The sleep's name, unique within the job.
+            after: A duration in seconds or as a timedelta, or the aware datetime at which to wake up.
+
+        Returns:
+            A coroutine. The job fails if it is never awaited.
+        """
         return self._steps().wait_async("sleep", name, after)
 
     def areceive(self, name: str, timeout: float | timedelta | None = None,
                  default: Any = None) -> Coroutine[Any, Any, Any]:
-        """As `receive`, for async jobs. If it is never awaited, the job fails."""
+        """Wait for an event in an async job. See `receive`.
+
+        Args:
+            name: The event's name.
+            timeout: Seconds or a timedelta, counted from the first call. The default, None, waits indefinitely.
+            default: The value to return after the timeout.
+
+        Returns:
+            A coroutine that returns the event's value, or `default`. The job fails if it is never awaited.
+        """
         return self._steps().wait_async("receive", name, timeout, default)
 
     def arun(self, name: str, what: Any, /, **options: Any) -> Coroutine[Any, Any, Any]:
-        """As `run`, for async jobs. If it is never awaited, the job fails."""
+        """Start a child job or workflow from an async job, and wait for it. See `run`.
+
+        Args:
+            name: A name for this call, unique within the job.
+            what: A `Job` instance, `function.bind(...)`, or a `Workflow`.
+            **options: The options of `run`.
+
+        Returns:
+            A coroutine that returns the child's result. The job fails if it is never awaited.
+        """
         return self._steps().wait_async("run", name, what, options)
 
     def await_first(self, name: str, choices: Mapping[str, Any],
                     timeout: float | timedelta | None = None) -> Coroutine[Any, Any, tuple[str | None, Any]]:
-        """As `wait_first`, for async jobs. If it is never awaited, the job fails."""
+        """Wait for the first of several events or child jobs in an async job. See `wait_first`.
+
+        Args:
+            name: A name for this call, unique within the job.
+            choices: Up to 100 events, jobs or workflows, each under a key.
+            timeout: Seconds or a timedelta, counted from the first call. The default, None, waits indefinitely.
+
+        Returns:
+            A coroutine that returns the winner's key and value. The job fails if it is never awaited.
+        """
         return self._steps().wait_async("wait_first", name, choices, timeout)
 
     def acompensate(self, name: str, what: Any, /, **options: Any) -> Coroutine[Any, Any, None]:
-        """As `compensate`, for async jobs. If it is never awaited, the job fails."""
+        """Register a saga compensation in an async job. See `compensate`.
+
+        Args:
+            name: A name for this call, unique within the job.
+            what: A `Job` instance or `function.bind(...)`.
+            **options: The options of `compensate`.
+
+        Returns:
+            A coroutine. The job fails if it is never awaited.
+        """
         return self._steps().wait_async("compensate", name, what, options)
 
     def emit(self, value: object) -> None:
@@ -212,11 +326,25 @@ class JobContext(NamedTuple):
             StaleToken: The job has been reassigned.
             StoreUnavailable: The buffer is full, and the store stayed unreachable until the job's timeout. In an
                 event loop this is raised at once: use `aemit`.
+
+        Example:
+            >>> @callboard.job
+            ... def answer() -> None:
+            ...     for word in ("Hello", "world"):
+            ...         callboard.current_job().emit(word)
+            >>> job_id = queue.push(answer.bind())
+            >>> _ = callboard.testing.drain(queue)
+            >>> [piece.value for piece in queue.stream(job_id)]
+            ['Hello', 'world']
         """
         self._steps().emit(value)
 
     async def aemit(self, value: object) -> None:
-        """Add a piece to the job's stream, without blocking the event loop when the buffer is full. See `emit`."""
+        """Add a piece to the job's stream, without blocking the event loop when the buffer is full. See `emit`.
+
+        Args:
+            value: Plain data of up to 64 KiB.
+        """
         await self._steps().aemit(value)
 
     @property
@@ -232,13 +360,13 @@ class JobContext(NamedTuple):
 
     @property
     def workflow(self) -> FlowOfRun:
-        """The workflow that this job is one of: its `id`, and `add(name, jobs)`, which adds a step that begins now.
+        """The workflow that this job belongs to, with its `id` and `add(name, jobs)`.
 
-        What waits for the step of this job waits for the new one, too. Where a step has a list of jobs, a list is added
-        to it. Later attempts may add the same again.
+        `add` adds a step that starts at once, or extends a step that has a list of jobs. Steps that wait for this job's
+        step also wait for the new one. Later attempts may safely repeat the call.
 
         Raises:
-            QueueError: Raised when the job belongs to none.
+            QueueError: The job is not part of a workflow.
         """
         if not is_member(self.job_id):
             raise QueueError(f"job {self.job_id} belongs to no workflow")
@@ -251,41 +379,61 @@ class JobContext(NamedTuple):
 
     @property
     def stopping(self) -> bool:
-        """Whether the node is stopping: what runs when its grace period is over is killed, and begins anew elsewhere.
+        """True if the node is shutting down. Always False if no node runs the job.
 
-        A job may save what it has, and `raise Snooze(0)`: then it goes to another node at once, uncharged. A look takes
-        some microseconds. Where no node runs the job, it is False.
+        Jobs still running after the grace period are killed and restart elsewhere. To move to another node at once,
+        without using up an attempt, save your work and `raise Snooze(0)`. A check takes a few microseconds.
         """
         sign = stop_sign()
         return sign is not None and sign.seen(0.0)
 
     def wait_stopping(self, timeout: float | timedelta | None = None) -> bool:
-        """Wait until the node is stopping, `timeout` seconds at most: a pause that a stop ends.
+        """Block until the node starts shutting down or the timeout passes. Use it as an interruptible pause.
+
+        Args:
+            timeout: Seconds or a timedelta. The default, None, waits indefinitely.
 
         Returns:
-            Whether the node is stopping.
+            True if the node is shutting down. If no node runs the job, False at once.
 
         Raises:
-            InvalidArgument: Raised when the timeout is no number of seconds.
-            QueueError: Raised when there is no timeout, and no node that could stop.
+            InvalidArgument: The timeout is not a valid duration.
+            QueueError: There is no timeout, and no node runs the job.
         """
         sign, timeout_s = _awaited_sign(timeout)
         return sign is not None and sign.seen(timeout_s)
 
     async def await_stopping(self, timeout: float | timedelta | None = None) -> bool:  # noqa: ASYNC109 - as wait_stopping
-        """As `wait_stopping`, for async jobs: the loop goes on meanwhile."""
+        """Wait for the node to start shutting down, without blocking the event loop. See `wait_stopping`.
+
+        Args:
+            timeout: Seconds or a timedelta. The default, None, waits indefinitely.
+
+        Returns:
+            True if the node is shutting down.
+        """
         sign, timeout_s = _awaited_sign(timeout)
         return sign is not None and await sign.aseen(timeout_s)
 
     def progress(self, fraction: float | None = None, message: str = "") -> None:
-        """Report how far the job is, as often as you like: `status` and `callboard job` show the newest.
+        """Report the job's progress, as often as you like. `queue.status` and `callboard job` show the latest report.
 
         Args:
-            fraction: 0.0 to 1.0 where it is known; what is beyond is taken as the nearer end.
-            message: in words; cut at 500 characters.
+            fraction: The completed share, clamped to 0.0 to 1.0. The default, None, means unknown.
+            message: A description, truncated to 500 characters.
 
         Raises:
-            InvalidArgument: Raised when the fraction is no number.
+            InvalidArgument: The fraction is not a number.
+
+        Example:
+            >>> @callboard.job
+            ... def export(pages: int) -> None:
+            ...     for page in range(1, pages + 1):
+            ...         callboard.current_job().progress(page / pages, f"page {page}")
+            >>> job_id = queue.push(export.bind(3))
+            >>> _ = callboard.testing.drain(queue)
+            >>> queue.status(job_id).progress
+            1.0
         """
         self.report({"fraction": _fraction(fraction), "message": progress_message(str(message))})
 
@@ -299,7 +447,7 @@ def _awaited_sign(timeout: float | timedelta | None) -> tuple[StopSignal | None,
 
 
 def progress_message(text: str) -> str:
-    """As stores keep it."""
+    """Truncate and sanitise a progress message for storage."""
     return storable(text[:PROGRESS_MESSAGE_MAX])[:PROGRESS_MESSAGE_MAX]
 
 

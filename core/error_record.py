@@ -55,7 +55,7 @@ def decode_error(data: bytes) -> ErrorRecord:
     """Decode a record, ignoring fields that a newer version appended. For an encrypted one, return a placeholder.
 
     Raises:
-        CodecError: Raised when the bytes are no error record within the limits.
+        CodecError: The bytes are no error record within the limits.
     """
     try:
         value = decode(data, max_bytes=RECORD_MAX_BYTES)

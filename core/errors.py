@@ -1,6 +1,6 @@
-"""The tree of errors: one class a remedy, one sentence "Raised when ..." a class.
+"""The exception hierarchy, with one class for each remedy.
 
-`exit_code` is what the command line ends with: 1 it failed, 2 it was called wrongly, 3 a server can't be reached.
+`exit_code` is the command line's exit status: 1 for a failure, 2 for wrong usage, 3 for an unreachable server.
 """
 
 from __future__ import annotations
@@ -9,28 +9,28 @@ from typing import ClassVar, Final
 
 CROWDED: Final = ("no more processes or threads are allowed here (see `ulimit -u`, and the limit of the container or "
                   "service)")
-"""Why the system gives none, in place of the few words that it has for that."""
+"""The explanation that replaces the system's terse error when it refuses a new process or thread."""
 
 
 def in_words(error: BaseException) -> str:
-    """What happened, for errors that nobody foresaw: the class, and what it says."""
+    """Describe an unexpected error by its class name and message."""
     crowded = isinstance(error, BlockingIOError) or str(error) == "can't start new thread"
     return CROWDED if crowded else f"{type(error).__name__}: {error}"
 
 
 class QueueError(Exception):
-    """Root of every error that callboard raises on purpose.
+    """The base class of callboard's errors. Its arguments are also available as attributes.
 
     Args:
-        message: what happened and what to do about it, in one sentence.
-        job: the job (instance, name or id) that it is about, if any.
-        cause: the error below it, if any; also set as `__cause__`.
+        message: The problem and its remedy, in one sentence.
+        job: The affected job, if any: an instance, a name or an id.
+        cause: The underlying exception, if any. It is also set as `__cause__`.
     """
 
     exit_code: ClassVar[int] = 1
 
     def __init__(self, message: str = "", job: object = None, cause: BaseException | None = None) -> None:
-        """Keep the three parts as attributes."""
+        """Store the arguments as attributes."""
         super().__init__(message)
         self.message = message
         self.job = job
@@ -39,29 +39,29 @@ class QueueError(Exception):
             self.__cause__ = cause
 
 
-# The caller erred -----------------------------------------------------------------------------------------------------
+# Wrong usage ----------------------------------------------------------------------------------------------------------
 
 
 class UsageError(QueueError, ValueError):
-    """Raised when callboard was called wrongly; the message names the thing and the remedy."""
+    """Raised when callboard is called incorrectly. The message names the problem and the remedy."""
 
     exit_code = 2
 
 
 class UnknownJob(UsageError):
-    """Raised when a job's name is not registered where it must be known."""
+    """Raised when a job's name is not registered in a process that needs its definition."""
 
 
 class UnknownOption(UsageError):
-    """Raised when an option, driver or setting has no such name; says "did you mean" where one is near."""
+    """Raised when the name of an option, driver or setting is unknown. The message suggests a similar one, if any."""
 
 
 class InvalidJob(UsageError):
-    """Raised when a job's class or function can't be registered: a reserved field, a name taken twice, no handle()."""
+    """Raised when a job's definition is invalid, as with a reserved field, a duplicate name or a missing `handle`."""
 
 
 class AppImportFailed(UsageError):
-    """Raised when the module or script that defines the jobs can't be imported; carries the last lines of why."""
+    """Raised when the module or script that defines the jobs can't be imported. The message ends with the cause."""
 
 
 class InvalidArgument(UsageError):
@@ -69,38 +69,41 @@ class InvalidArgument(UsageError):
 
 
 class Unserialisable(InvalidArgument):
-    """Raised when an argument of a job is not plain data (None, bool, int, float, str, bytes, list, dict, datetime)."""
+    """Raised when a value is neither plain data nor of an annotated type that callboard can encode.
+
+    Plain data is None, bool, int, float, str, bytes, aware datetimes, and lists and dicts of these.
+    """
 
 
 class PayloadTooLarge(InvalidArgument):
-    """Raised when a job's encoded arguments exceed the limit (1 MiB by default), or what it returned exceeds 64 MiB."""
+    """Raised when an encoded value exceeds its limit: by default 1 MiB for arguments, and 64 MiB for a result."""
 
 
 class InvalidSchedule(UsageError):
-    """Raised when a cron line can't be parsed or never fires, or a time zone is unknown."""
+    """Raised when a cron expression can't be parsed or never fires, or a time zone is unknown."""
 
 
 class NotFound(QueueError):
-    """Raised when no job (or schedule, or node) of that id or name is known."""
+    """Raised when no job, schedule or node has the given id or name."""
 
 
 class ResultLost(QueueError):
-    """Raised when a job completed and what it returned could not be kept: no plain data, or too large; says why."""
+    """Raised when a job completed, but its result is unavailable: it was unserialisable or too large, or is gone."""
 
 
 class StreamReset(QueueError):
-    """Raised when a stream no longer has the piece that a reader stands behind. Read it again from the start."""
+    """Raised when a stream no longer has the piece that a reader resumes from. Read it again from the start."""
 
 
 class Conflict(QueueError):
-    """Raised when an operator's command lost a race or breaks a rule, for example a unique key that is held again."""
+    """Raised when a change loses a race or breaks a rule, as when a retried job's unique key is taken."""
 
 
 # Limits and servers ---------------------------------------------------------------------------------------------------
 
 
 class QueueFull(QueueError):
-    """Raised when a bound is reached: the memory store's jobs, a queue's depth, a mailbox. Nothing was written."""
+    """Raised when a queue, the memory store or a mailbox is at its maximum size. Nothing was written."""
 
 
 class Unavailable(QueueError):
@@ -118,17 +121,24 @@ class ClusterUnavailable(Unavailable):
 
 
 class PushOutcomeUnknown(StoreUnavailable):
-    """Raised when a push was sent and no reply came: push again with `id=error.job_id`, it makes no duplicate."""
+    """Raised when a push got no reply, so it may have been written. Push again with `id=error.job_id`.
+
+    Pushing a known id creates no duplicate.
+
+    Attributes:
+        job_ids: The ids of all jobs whose outcome is unknown.
+        job_id: The first of those ids.
+    """
 
     def __init__(self, message: str, job_ids: tuple[str, ...], cause: BaseException | None = None) -> None:
-        """Name the ids whose outcome is unknown; `job_id` is the first."""
+        """Store the ids of the affected jobs."""
         super().__init__(message, job=job_ids[0], cause=cause)
         self.job_ids = job_ids
         self.job_id = job_ids[0]
 
 
 class StoreError(QueueError):
-    """Raised when the store answers, but not as a store of ours: corrupt, foreign, or of another schema."""
+    """Raised when the store is reachable, but is corrupt, belongs to another program, or has another schema."""
 
 
 class SchemaTooNew(StoreError):
@@ -144,22 +154,22 @@ class StoreReset(StoreError):
 
 
 class CodecError(QueueError):
-    """Raised when bytes from a socket, store or file are not a message of ours, or exceed a limit."""
+    """Raised when data from a socket, store or file can't be decoded, or exceeds a limit."""
 
 
 class Unsealed(CodecError):
-    """Raised when data in the store is sealed and no payload key of this process opens it."""
+    """Raised when stored data is encrypted, and no payload key of this process decrypts it."""
 
 
 # Fencing --------------------------------------------------------------------------------------------------------------
 
 
 class Fenced(QueueError):
-    """Root of the refusals that keep a paused, cut-off or deposed node from doing harm."""
+    """The base class of fencing errors, which keep a paused, partitioned or deposed node from doing harm."""
 
 
 class StaleEpoch(Fenced):
-    """Raised when an act of a leader carries an epoch or owner that is no longer the store's."""
+    """Raised when a leader's operation carries an epoch or owner that is no longer current."""
 
 
 class TermRefused(Fenced):
@@ -167,100 +177,108 @@ class TermRefused(Fenced):
 
 
 class StaleToken(Fenced):
-    """Raised when a completion carries a token that the job no longer has; the store is unchanged."""
+    """Raised when a write carries an outdated fencing token, as after a job's reassignment. Nothing was written."""
 
 
 class SessionEnded(Fenced):
-    """Raised when the node's session was ended by the leader, or never was."""
+    """Raised when the leader has ended the node's session, or the session never existed."""
 
 
 class JobFailed(QueueError):
-    """Raised when a job's result is asked for, and the job failed for good or was cancelled.
+    """Raised when you ask for the result of a job that failed permanently or was cancelled.
 
     Attributes:
-        kind: the class name of what ended it, or `Timeout`, `ChildDied`, `NodeLost`, `Expired`; empty if not known.
-        traceback: of its last attempt, as text; empty where there is none.
+        kind: The exception's class name, or `Timeout`, `ChildDied`, `NodeLost` or `Expired`. Empty if unknown.
+        traceback: The last attempt's traceback as text, or an empty string.
     """
 
     def __init__(self, message: str = "", job: object = None, *, kind: str = "", traceback: str = "") -> None:
-        """Keep what is known of the failure, as text."""
+        """Store the description of the failure."""
         super().__init__(message, job)
         self.kind = kind
         self.traceback = traceback
 
 
 class ResultTimeout(QueueError, TimeoutError):
-    """Raised when a job has not ended within the time that its result was waited for; the job goes on."""
+    """Raised when waiting for a result times out. The job itself is not affected."""
 
 
-# What a handler may raise ---------------------------------------------------------------------------------------------
+# Errors within jobs ---------------------------------------------------------------------------------------------------
 
 
 class PermanentError(QueueError):
-    """Raised by a handler when no further attempt can help: the job fails for good at once."""
+    """Raised by a job to fail permanently, without further attempts."""
 
 
 class StepFailed(PermanentError):
-    """Raised when a step with `@callboard.step` has used up its attempts. Unless caught, it fails the job for good.
+    """Raised when a `@callboard.step` function has used up its attempts. Uncaught, it fails the job permanently.
 
     Attributes:
         kind: The class name of the last attempt's error, or `Timeout`.
-        traceback: That of the last attempt, as text.
+        traceback: The last attempt's traceback, as text.
     """
 
     def __init__(self, message: str = "", job: object = None, *, kind: str = "", traceback: str = "") -> None:
-        """Keep what is known of the failure, as text."""
+        """Store the description of the failure."""
         super().__init__(message, job)
         self.kind = kind
         self.traceback = traceback
 
 
 class RetryLater(QueueError):
-    """Raised by a handler to be tried again after `after` seconds; costs an attempt.
+    """Raised by a job to be retried after a delay. It uses up an attempt.
 
     Args:
-        after: seconds until the next attempt (int, float or timedelta); None takes the job's own backoff.
-        message: why, for the job's record.
+        after: The delay in seconds or as a timedelta. The default, None, uses the job's backoff.
+        message: The reason, for the job's record.
     """
 
     def __init__(self, after: object = None, message: str = "retry later") -> None:
-        """Keep the delay for the executor."""
+        """Store the delay for the executor."""
         super().__init__(message)
         self.after = after
 
 
 class Snooze(QueueError):
-    """Raised by a handler to be run again after `after` seconds; costs no attempt.
+    """Raised by a job to run again after a delay, without using up an attempt.
 
     Args:
-        after: seconds until then (int, float or timedelta).
-        message: why, for the job's record.
+        after: The delay in seconds or as a timedelta.
+        message: The reason, for the job's record.
     """
 
     def __init__(self, after: object, message: str = "snoozed") -> None:
-        """Keep the delay for the executor."""
+        """Store the delay for the executor."""
         super().__init__(message)
         self.after = after
 
 
 class Asleep(BaseException):
-    """Raised by `sleep`, `receive` and `run` to end this run of a job. `except Exception` lets it through."""
+    """Raised by `sleep`, `receive` and `run` to suspend a job. `except Exception` does not catch it.
+
+    Args:
+        why: A description of the wait.
+    """
 
     def __init__(self, why: str) -> None:
-        """Say what it waits for."""
+        """Store the description of the wait."""
         super().__init__(why)
 
 
 class Throttled(Snooze):
-    """Raised by a handler that was told to come later, as by a 429: nothing begins under its keys for `after` seconds.
+    """Raised by a job that another service has rate-limited, as with HTTP 429, to pause all jobs with its limit keys.
 
-    It costs no attempt. Without keys (`limit=`) it is a Snooze.
+    It does not use up an attempt. For a job without `limit=` it acts like `Snooze`.
+
+    Args:
+        after: The time during which no job with those keys starts, in seconds or as a timedelta.
+        message: The reason, for the job's record.
     """
 
     def __init__(self, after: object, message: str = "told to come later") -> None:
-        """Keep the delay for the executor."""
+        """Store the delay for the executor."""
         super().__init__(after, message)
 
 
 class TimeLimitExceeded(QueueError):
-    """Raised in a running job when its timeout has passed; its process is killed a grace period later if it goes on."""
+    """Raised in a job that has reached its timeout. If it keeps running, its process is killed after a grace period."""

@@ -69,7 +69,7 @@ def check_command(message: Message) -> None:
     """Check what a client sent, or is about to send.
 
     Raises:
-        InvalidArgument: Raised when a part of it is out of its limits.
+        InvalidArgument: A part of it is out of its limits.
     """
     match message:
         case PushJobs(jobs):
@@ -83,7 +83,7 @@ def check_command(message: Message) -> None:
             if node is not None:
                 name_of(node, "node")
         case SetPaused(queue=queue) | PurgeQueue(queue=queue) | SetHours(queue=queue):
-            name_of(queue, "queue")  # hours are checked where they are read: `core.notes.hours.parse`
+            name_of(queue, "queue")  # hours are checked where they are read: `core.kv.opening_hours.parse`
         case PurgeTenant(queue, tenant):
             name_of(queue, "queue")
             text(tenant, "tenant", KEY_MAX)
@@ -170,7 +170,7 @@ def check_job(job: NewJob) -> None:
     """Validate a job built by another process. The node never reads its body; the worker process checks that.
 
     Raises:
-        InvalidArgument: Raised when a part of it is out of its limits.
+        InvalidArgument: A part of it is out of its limits.
     """
     name_of(job.id, "id")
     name_of(job.name, "job name")

@@ -120,7 +120,7 @@ def start(owner: str, ttl_s: float) -> Election:
         ttl_s: how long the backend is asked to keep a term, 0.05 to 3,600 s.
 
     Raises:
-        InvalidArgument: Raised when ttl_s is out of range.
+        InvalidArgument: ttl_s is out of range.
     """
     if not TTL_MIN_S <= ttl_s <= TTL_MAX_S:
         raise InvalidArgument(f"the election's ttl must be {TTL_MIN_S} to {TTL_MAX_S:,.0f} seconds, not {ttl_s!r}")

@@ -91,7 +91,7 @@ class ClusterKeys:
         """Load the keys. The first one signs, and any one verifies.
 
         Raises:
-            InvalidArgument: Raised when one is under 32 characters, or there are more than two; shows none of them.
+            InvalidArgument: One is under 32 characters, or there are more than two; shows none of them.
         """
         keys = key_bytes(texts, "cluster")
         self._keys = {hashlib.sha256(b"callboard key id\0" + key).hexdigest()[:8]: key for key in keys}
@@ -131,7 +131,7 @@ def seal(envelope: Envelope, keys: ClusterKeys) -> bytes:
     """Encode and sign a broadcast.
 
     Raises:
-        PayloadTooLarge: Raised when the body exceeds its limit (62 KiB); see `parts_of`.
+        PayloadTooLarge: The body exceeds its limit (62 KiB); see `parts_of`.
     """
     e = envelope
     if len(e.body) > BODY_MAX_BYTES:
@@ -176,7 +176,7 @@ def parts_of(body: bytes) -> tuple[bytes, ...]:
     """Split a long reply into parts that each fit one broadcast.
 
     Raises:
-        PayloadTooLarge: Raised when it exceeds 1 MiB.
+        PayloadTooLarge: It exceeds 1 MiB.
     """
     if len(body) > FRAME_MAX_BYTES:
         raise PayloadTooLarge(f"an answer is at most {FRAME_MAX_BYTES:,} bytes, this one has {len(body):,}")

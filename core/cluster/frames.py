@@ -18,7 +18,7 @@ def frame(message: Message) -> bytes:
     """Encode a message as one frame.
 
     Raises:
-        PayloadTooLarge: Raised when it exceeds 1 MiB.
+        PayloadTooLarge: It exceeds 1 MiB.
     """
     body = encode_message(message)
     return len(body).to_bytes(HEADER_BYTES, "big") + body
@@ -28,7 +28,7 @@ def body_length(header: bytes | bytearray | memoryview) -> int:
     """Return the length in a header, validated before anything is allocated for it.
 
     Raises:
-        CodecError: Raised when it is 0 or more than 1 MiB.
+        CodecError: It is 0 or more than 1 MiB.
     """
     length = int.from_bytes(header[:HEADER_BYTES], "big")
     if not 0 < length <= FRAME_MAX_BYTES:
@@ -55,7 +55,7 @@ class FrameBuffer:
         """Remove and return the next complete frame's body, or None.
 
         Raises:
-            CodecError: Raised when a header announces nothing or more than 1 MiB; the stream can't be read on.
+            CodecError: A header announces nothing or more than 1 MiB; the stream can't be read on.
         """
         if len(self._data) < HEADER_BYTES:
             return None

@@ -1,1 +1,1 @@
-"""What a program writes: jobs, their arguments, options and hooks."""
+"""Job definitions: their arguments, options and hooks."""

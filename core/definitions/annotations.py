@@ -1,4 +1,4 @@
-"""What a job's parameters and its result are annotated with, as far as callboard needs to know."""
+"""Inspection of the type annotations of a job's parameters and result."""
 
 from __future__ import annotations
 
@@ -22,43 +22,43 @@ PLAIN: Final[Mapping[str, tuple[type, ...]]] = {
     "int": (int,), "float": (float, int), "str": (str,), "bool": (bool,), "bytes": (bytes, bytearray, memoryview),
     "None": (type(None),),
 }
-"""What is checked at the push: the name of a type, and what may stand for it."""
+"""The types that a push checks: each type's name, and the classes accepted for it."""
 KNOWN: Final[Mapping[str, tuple[type, ...]]] = {**PLAIN, "list": (list, tuple), "dict": (dict,)}
-"""And what else is plain data, though not checked."""
+"""All plain data types, including the containers, which are not checked."""
 AS_ANNOTATED: Final = "*"
-"""Instead of a type's name in a job's body: what came is read as whichever of the annotation's types it fits."""
+"""A wildcard for a type's name in a job's body: the value is decoded as whichever annotated type it fits."""
 LISTS: Final = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
 MAPS: Final = (dict, abc.Mapping, abc.MutableMapping)
-"""What a list is, and what a dict."""
+"""The annotations that count as a list, and as a dict."""
 _ANYTHING: Final = (Any, object, inspect.Parameter.empty)
 _SCALARS: Final = (None, *(kinds[0] for kinds in PLAIN.values()), *_ANYTHING)
 
 
 class Annotations:
-    """The annotations of a function or class, read when they are first needed: user code may stand in them.
+    """The annotations of a function or class. They are evaluated lazily, since that may run user code.
 
     Attributes:
-        alike: names and types of arguments that were found to be right, and that need nothing done.
+        alike: A cache of argument names and types that are known to be valid and to need no conversion.
     """
 
     def __init__(self, callee: Callee) -> None:
-        """Nothing is read yet."""
+        """Store the callee without evaluating its annotations."""
         self.alike: set[tuple[object, ...]] = set()
         self._callee = callee
 
     @cached_property
     def types(self) -> dict[str, Any]:
-        """By parameter; those without an annotation are left out, as those that can't be read here."""
+        """The annotation of each parameter, omitting those that are missing or can't be evaluated."""
         found: dict[str, Any] = {}
         for one in self._callee.signature.parameters.values():
             try:
                 read = _read(one.annotation, self._names(one.name))
-            except Exception:  # noqa: BLE001, S112 - a name that is imported for type checkers alone, or anything else
+            except Exception:  # noqa: BLE001, S112 - such as a name imported only for type checkers
                 continue
             if read in _ANYTHING or isinstance(read, typing.TypeVar):
                 continue
             if one.kind is one.VAR_POSITIONAL:
-                read = list[read]  # type: ignore[valid-type]  # it is made here
+                read = list[read]  # type: ignore[valid-type]  # built at runtime
             elif one.kind is one.VAR_KEYWORD:
                 read = dict[str, read]  # type: ignore[valid-type]  # as above
             found[one.name] = read
@@ -66,13 +66,13 @@ class Annotations:
 
     @cached_property
     def returned(self) -> Any:
-        """Of the result, which is that of `handle` in a class; see `returned_by`."""
+        """The return annotation, which for a class is that of `handle`. See `returned_by`."""
         target: Any = self._callee.target
         return returned_by(getattr(target, "handle", target) if isinstance(target, type) else target)
 
     @cached_property
     def kinds(self) -> dict[str, str]:
-        """For who has no code: the names of each parameter's types, `int|None`; the default's own among them."""
+        """Each parameter's type names, such as `int|None`, including its default's. For processes without the code."""
         found: dict[str, str] = {}
         for name, annotation in self.types.items():
             default = self._callee.signature.parameters[name].default
@@ -82,13 +82,13 @@ class Annotations:
 
     @cached_property
     def checked(self) -> dict[str, tuple[type, ...]]:
-        """What may be given for parameters with plain types. None below a decorator, which may take something else."""
+        """The accepted classes of each plainly typed parameter. Empty under a decorator, which may accept others."""
         if self._callee.outer is not None:
             return {}
         return {name: allowed for name, kind in self.kinds.items() if (allowed := plain_types(kind))}
 
     def _names(self, parameter: str) -> dict[str, Any]:
-        """What the code around the annotation can name."""
+        """Return the namespace in which to evaluate a parameter's annotation."""
         target: Any = self._callee.target
         if not isinstance(target, type):
             target = inspect.unwrap(getattr(target, "func", target))
@@ -100,10 +100,10 @@ class Annotations:
 
 
 def row_argument(callee: Callee, model: type) -> tuple[str, str] | None:
-    """The first argument that can only be a row, or several, and the name of its type.
+    """Return the name and type name of the first parameter that accepts only ORM model instances, or None.
 
-    Annotations are read anew: where a job is defined, what they name may not be there yet. A decorator may make a row
-    of a key, so nothing is said of what stands below one.
+    This bypasses the cached annotations, whose names may not exist yet when a job is defined. Decorated functions are
+    skipped, since a decorator may load the instance from a key.
     """
     if callee.outer is not None:
         return None
@@ -121,30 +121,30 @@ def _has_rows(kind: Any, model: type) -> bool:
 
 
 def plain_types(kind: str) -> tuple[type, ...]:
-    """What may be given where these types are named; nothing where one of them is not plain."""
+    """Return the classes accepted for these type names, or nothing if one of them is not plain."""
     names = kind.split("|")
     return tuple(one for name in names for one in PLAIN[name]) if all(name in PLAIN for name in names) else ()
 
 
 def has_own_type(kind: str) -> bool:
-    """Whether one of the types named here is no plain data."""
+    """Return True if one of these type names is not plain data."""
     return any(name not in KNOWN for name in kind.split("|"))
 
 
 def check_plain(job: str, arguments: Mapping[str, Any], checked: Mapping[str, tuple[type, ...]]) -> None:
-    """Refuse arguments of a wrong type, where that is plain. Raises InvalidArgument."""
+    """Check the arguments of plainly typed parameters. Raises InvalidArgument."""
     for name, allowed in checked.items():
         if name in arguments and not isinstance(arguments[name], allowed):
             value = arguments[name]
             wanted = " or ".join(dict.fromkeys(label for label, one in PLAIN.items() if set(one) <= set(allowed)))
             known = tuple(one for kinds in KNOWN.values() for one in kinds)
-            kind = InvalidArgument if isinstance(value, known) else Unserialisable  # as ever, for what is no plain data
+            kind = InvalidArgument if isinstance(value, known) else Unserialisable  # as for all non-plain data
             raise kind(f"job {job!r}: {name} must be {wanted}, not {type(value).__name__} ({quoted(value)})",
                        job=job)
 
 
 def members(annotation: Any) -> Iterator[Any]:
-    """The types that an annotation allows, without what only a type checker looks at."""
+    """Yield the runtime types that an annotation allows, unwrapping unions, `NewType`, `Annotated` and `Literal`."""
     while True:
         if isinstance(annotation, typing.NewType):
             annotation = annotation.__supertype__
@@ -162,7 +162,7 @@ def members(annotation: Any) -> Iterator[Any]:
 
 
 def says_more(annotation: Any) -> bool:
-    """Whether it names a type that is no plain data, however deep."""
+    """Return True if an annotation contains, at any depth, a type that is not plain data."""
     for member in members(annotation):
         origin, args = typing.get_origin(member) or member, typing.get_args(member)
         if origin not in LISTS and origin not in MAPS:
@@ -174,12 +174,12 @@ def says_more(annotation: Any) -> bool:
 
 
 def label(member: Any) -> str:
-    """By what a type is named in a job's body."""
+    """Return the name of a type as a job's body stores it."""
     return member.__qualname__ if isinstance(member, type) and not typing.get_args(member) else str(member)
 
 
 def _name(member: Any) -> str:
-    """As a shell's text is read by it: the plain ones, `list` and `dict` of whatever, or a type of its own."""
+    """Return the type name by which command-line arguments are parsed. Lists and dicts lose their item types."""
     if member is type(None) or member is None:
         return "None"
     origin = typing.get_origin(member) or member
@@ -194,16 +194,16 @@ def _read(annotation: Any, names: dict[str, Any]) -> Any:
 
 
 def returned_by(function: Any) -> Any:
-    """The annotation, or the class that is called; None: nothing that can be read here, or only plain data."""
+    """Return a function's return annotation, or a class itself. Return None if it is unreadable or only plain data."""
     while isinstance(function, functools.partial):
         function = function.func
     if isinstance(function, type):
         return function
     plain = inspect.unwrap(function)
     try:
-        if not hasattr(plain, "__globals__"):  # an object that can be called
+        if not hasattr(plain, "__globals__"):  # a callable object
             plain = inspect.unwrap(type(plain).__call__)
-        found = _read(plain.__annotations__["return"], plain.__globals__)  # those of parameters need not be readable
+        found = _read(plain.__annotations__["return"], plain.__globals__)  # parameters' annotations may be unreadable
         return found if says_more(found) else None
-    except Exception:  # noqa: BLE001 - a name that is imported for type checkers alone, or anything else
+    except Exception:  # noqa: BLE001 - such as a name imported only for type checkers
         return None

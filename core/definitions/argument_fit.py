@@ -1,4 +1,4 @@
-"""Whether a job's arguments fit its function on this node, and if not, what they need: see `signature_compat.py`."""
+"""Matching of a job's arguments against its function on this node. `signature_compat.py` defines the needs."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ _STARS: Final = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD
 
 
 class InnerCall(NamedTuple):
-    """Of a job whose own arguments are `args` and `kwargs`: what it calls with them.
+    """The function to which a wrapper job forwards its `args` and `kwargs`.
 
     Attributes:
-        supplied: so many arguments are put in front of `args`.
+        supplied: The number of arguments that the wrapper puts before `args`.
     """
 
     function: Callable[..., Any]
@@ -35,15 +35,15 @@ class InnerCall(NamedTuple):
 
 
 def lacking(callee: Callee, annotations: Annotations, calls: InnerCall | None, body: Body) -> str:
-    """The first need of these arguments that a function does not meet; empty where they fit.
+    """Return the first need of the arguments that a function does not meet, or an empty string if they fit.
 
-    Below a decorator only the call can tell, for that may take arguments, and supply some: see `refused`.
+    A decorator may consume or supply arguments, so for a decorated function only the call can tell: see `refused`.
 
     Args:
-        callee: the function or class.
-        annotations: of what it takes.
-        calls: what it calls with its own arguments, where those are `args` and `kwargs`.
-        body: with the arguments.
+        callee: The function or class.
+        annotations: Its annotations.
+        calls: The function to which it forwards `args` and `kwargs`, if any.
+        body: The job's body, with the arguments.
     """
     given = body.arguments
     if callee.outer is not None:
@@ -64,7 +64,7 @@ def lacking(callee: Callee, annotations: Annotations, calls: InnerCall | None, b
 
 
 def refused(signature: inspect.Signature, arguments: Iterable[str], error: BaseException) -> str:
-    """The same of a call that a function below a decorator refused; empty where that can't be told."""
+    """Return the unmet need of a call that a decorated function rejected, or an empty string if it is unknown."""
     if unknown := _unknown(signature, arguments):
         return unknown
     missing = set(_QUOTED.findall(str(error))) if "missing" in str(error) else set()
@@ -72,7 +72,7 @@ def refused(signature: inspect.Signature, arguments: Iterable[str], error: BaseE
 
 
 def more_needs(signature: inspect.Signature, annotations: Annotations, calls: InnerCall | None) -> tuple[str, ...]:
-    """What a job's function meets beside the names of its plain arguments."""
+    """Return the needs that a function meets besides the names of its ordinary parameters."""
     stars = [one.name for one in signature.parameters.values() if one.kind in _STARS]
     typed = [f"{name}{AS}{kind}" for name, annotation in annotations.types.items()
              for kind in (AS_ANNOTATED, *map(label, members(annotation))) if kind not in KNOWN and kind != "NoneType"]
@@ -83,12 +83,12 @@ def more_needs(signature: inspect.Signature, annotations: Annotations, calls: In
 
 
 def _fields(kind: Any) -> frozenset[str]:
-    """Of a dataclass. Models of other packages may be sent otherwise than they are defined."""
+    """Return a dataclass's field names. Other libraries' models may be serialised under other names, so have none."""
     return frozenset(one.name for one in fields(kind)) if isinstance(kind, type) and is_dataclass(kind) else frozenset()
 
 
 def _misfit(signature: inspect.Signature, names: Iterable[str]) -> str:
-    """The first need of a call with these arguments that a function of this signature does not meet."""
+    """Return the first need of a call with these argument names that the signature does not meet."""
     if unknown := _unknown(signature, names):
         return unknown
     missing = set(_required(signature)).difference(names)
@@ -96,7 +96,7 @@ def _misfit(signature: inspect.Signature, names: Iterable[str]) -> str:
 
 
 def _unknown(signature: inspect.Signature, names: Iterable[str]) -> str:
-    """An argument that it does not take; of several, nodes of one version name the same."""
+    """Return an argument that the signature lacks. The choice is deterministic, so that nodes agree."""
     if any(one.kind is one.VAR_KEYWORD for one in signature.parameters.values()):
         return ""
     return min((name for name in names if name not in signature.parameters), default="")
@@ -111,12 +111,12 @@ def _just(signature: inspect.Signature, without: Iterable[str] = ()) -> str:
 
 
 def just_these(names: Iterable[str]) -> str:
-    """The need of a call that gives these arguments, and no more."""
+    """Return the need of a call that passes only these arguments."""
     return JUST + ",".join(sorted(names))
 
 
 def _call_lacks(call: InnerCall, args: Any, kwargs: Any) -> str:
-    """As `lacking`, of what a job calls with its `args` and `kwargs`; that these are none, the job itself finds."""
+    """Return the first unmet need of a forwarded call. Malformed `args` or `kwargs` are left for the job to report."""
     if not isinstance(args, list) or not isinstance(kwargs, dict) or not all(isinstance(name, str) for name in kwargs):
         return ""
     signature = _signature(call.function)
@@ -133,7 +133,7 @@ def _call_lacks(call: InnerCall, args: Any, kwargs: Any) -> str:
 
 
 def _met(call: InnerCall) -> Iterator[str]:
-    """The needs that it meets."""
+    """Yield the needs that a forwarded call's function meets."""
     signature = _signature(call.function)
     yield _just(signature)
     yield from signature.parameters

@@ -1,7 +1,7 @@
-"""Keys that are made of a job's arguments: `limit="account:{customer}"`, and so `unique`, `tenant`, `serial`, `tags`.
+"""Key patterns such as `limit="account:{customer}"`, for `limit`, `unique`, `tenant`, `serial` and `tags`.
 
-Only what a class or a decorator says is such a pattern. What a push says is a key as it stands, braces and all.
-Keys are made of the arguments as they are sent, so a push by name gives the same ones as a push with the job's code.
+Only keys in a job's definition are patterns. Keys given with a push are literal, including braces. Patterns are filled
+from the serialised arguments, so a push by name yields the same keys as a push with the job's code.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _IN_BRACES: Final = re.compile(r"\{([^\W\d]\w*)")
 
 @lru_cache(maxsize=4_096)
 def _parts(pattern: str) -> tuple[tuple[str, str | None], ...]:
-    """Texts, each with the name that follows it. Raises InvalidArgument."""
+    """Split a pattern into pairs of literal text and the argument name after it. Raises InvalidArgument."""
     remedy = "braces hold the name of an argument and nothing else; for a brace itself write two"
     try:
         found = list(Formatter().parse(pattern))
@@ -47,15 +47,15 @@ def _parts(pattern: str) -> tuple[tuple[str, str | None], ...]:
 
 
 def _names(options: JobOptions) -> dict[str, str]:
-    """The arguments that keys name, each with such a key."""
+    """Map each argument that the patterns use to one pattern that uses it."""
     return {name: key for key in keys_in(options) for _, name in _parts(key) if name is not None}
 
 
 def with_patterns(definition: JobDefinition) -> JobDefinition:
-    """The job with its keys as patterns. One that names no argument is a key as it stands, as it always was.
+    """Return the definition with its keys as patterns. A key that names no argument stays literal, for compatibility.
 
     Raises:
-        InvalidJob: Raised when a key names an argument, and has something else in braces, too.
+        InvalidJob: A key names an argument, and also has something else in braces.
     """
     known = [one.name for one in definition.signature.parameters.values()
              if one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD)]
@@ -77,7 +77,7 @@ def with_patterns(definition: JobDefinition) -> JobDefinition:
 
 def _each(options: JobOptions, of_limit: Callable[[str], str], of_unique: Callable[[str], str],
           of_name: Callable[[str], str], of_tag: Callable[[str], str]) -> JobOptions:
-    """The options with another key for each."""
+    """Return the options with each key transformed by the function for its kind."""
     limit, unique, tenant = options.limit, options.unique, options.tenant
     return replace(options, limit=None if limit is None else keys_of([of_limit(one) for one in limit]),
                    unique=None if unique is None else replace(unique, key=of_unique(unique.key)),
@@ -99,22 +99,22 @@ def _check(definition: JobDefinition, known: list[str]) -> None:
 
 
 def key_defaults(definition: JobDefinition) -> dict[str, str]:
-    """What stands in keys for arguments that a push leaves out."""
+    """Return the text that patterns use for each argument that a push may omit."""
     found: dict[str, str] = {}
     for name in _names(definition.options):
         parameter = definition.signature.parameters[name]
         if parameter.default is not parameter.empty:
-            with suppress(InvalidArgument):  # no key can be made of it: a push that leaves it out is told to give it
+            with suppress(InvalidArgument):  # unusable in a key: a push that omits it gets an error
                 sent = read_body(encode_body(definition.name, {name: parameter.default}, {}, definition.annotations))
                 found[name] = _word(definition.name, name, sent.arguments[name])
     return found
 
 
 def filled(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, str]) -> JobOptions:
-    """The keys of one job, from options that have nothing but patterns.
+    """Fill in one job's keys. `patterns` must hold nothing but patterns.
 
     Raises:
-        InvalidArgument: Raised when an argument is not known at the push, or no key can be made of it.
+        InvalidArgument: An argument is not known at push time, or can't be used in a key.
     """
     words: dict[str, str] = {}
     for name, key in _names(patterns).items():
@@ -146,12 +146,12 @@ def _word(job: str, name: str, value: object, what: str = "key") -> str:
 
 
 def stored_tag(tag: str) -> str:
-    """Return a tag as a job stores it that makes it of its arguments: a long or unprintable one ends with a digest."""
+    """Return a tag as it is stored when it comes from a pattern: a long or unprintable one ends with a digest."""
     return _fitted(tag, TAG_MAX, "")
 
 
 def _fitted(key: str, most: int, barred: str) -> str:
-    """Arguments are anybody's data: what no key may be keeps its beginning, for families, and ends with a digest."""
+    """Make a valid key from untrusted text. An invalid one keeps its start, for key prefixes, and gains a digest."""
     if len(key) <= most and key.isprintable() and not (barred and barred in key):
         return key
     head = "".join(one if one.isprintable() and one != barred else "_" for one in key[: most - _DIGEST_DIGITS - 1])

@@ -1,7 +1,6 @@
-"""How a job's function is called: what a push is given becomes arguments by name, and on the node a call again.
+"""Conversion of a call into named arguments at the push, and back into a call on the node.
 
-Below a decorator the two may differ: it supplies an argument, takes one, or looks at those that come by place. So a job
-is called just as the push was.
+A decorator may supply or consume arguments, or inspect the positional ones, so a job is called just as it was pushed.
 """
 
 from __future__ import annotations
@@ -17,18 +16,18 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
 BY_DECORATOR: Final = -1
-"""Instead of a number of arguments by place: all are named as the decorator's own function names them."""
+"""A special count of positional arguments: all are named after the parameters of the decorator's wrapper."""
 _STARS: Final = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
 _REFUSED: Final = re.compile(r"(\S+)\(\) (missing|takes|got) .*argument")
 
 
 class Callee(NamedTuple):
-    """A job's function or class, as a call sees it.
+    """A job's function or class, with its signature.
 
     Attributes:
-        signature: what it takes, as users read it.
-        parameters: the same for a quick binding; None where it has such as `*args`.
-        outer: what its decorator takes, where that passes on whatever comes; None without such a decorator.
+        signature: The signature that users see.
+        parameters: The same for fast binding; None if it has variadic or positional-only parameters.
+        outer: The signature of a decorator's wrapper that forwards arbitrary arguments, or None.
     """
 
     target: Callable[..., Any]
@@ -37,7 +36,7 @@ class Callee(NamedTuple):
     outer: inspect.Signature | None = None
 
     def bind(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
-        """A call's arguments by name, and how many came by place where that matters. Raises TypeError."""
+        """Return a call's arguments by name and, if it matters, the number of positional ones. Raises TypeError."""
         if self.parameters is not None and (plain := self.parameters.bind(args, kwargs)) is not None:
             found = plain
         elif self.outer is None:
@@ -47,11 +46,11 @@ class Callee(NamedTuple):
             try:
                 found = _named(self.signature.bind_partial(*args, **kwargs))  # the decorator may supply the rest
             except TypeError:
-                return _named(self.outer.bind(*args, **kwargs)), BY_DECORATOR  # it may take what is too much
+                return _named(self.outer.bind(*args, **kwargs)), BY_DECORATOR  # it may consume the surplus
         return found, 0 if self.outer is None else len(args)
 
     def call(self, arguments: dict[str, Any], by_place: int = 0) -> Any:
-        """Call it with what `bind` made of a call."""
+        """Call the target with the output of `bind`."""
         if self.outer is None:
             if self.parameters is not None:
                 return self.target(**arguments)
@@ -63,7 +62,7 @@ class Callee(NamedTuple):
         return self.target(*args, **kwargs)
 
     def refuses(self, arguments: dict[str, Any], error: TypeError) -> bool:
-        """Whether this error of a call means that the arguments don't fit: no further attempt can help."""
+        """Return True if a call's error means that the arguments don't fit, so that a retry can't help."""
         if self.outer is not None:
             found = _REFUSED.match(str(error))
             return found is not None and found[1] in {getattr(one, "__qualname__", "") for one in _layers(self.target)}
@@ -78,13 +77,13 @@ class Callee(NamedTuple):
 
 
 def callee_of(target: Callable[..., Any]) -> Callee:
-    """Look at a function, a class, or anything else that can be called."""
+    """Inspect a function, a class or any other callable."""
     signature = inspect.signature(target)
     outer = None
     if hasattr(target, "__wrapped__"):
         try:
             own = inspect.signature(target, follow_wrapped=False)
-        except (TypeError, ValueError):  # it is written in C, as that of functools.cache
+        except (TypeError, ValueError):  # written in C, like the wrapper of functools.cache
             own = signature
         if any(one.kind in _STARS for one in own.parameters.values()):
             outer = own if own != signature else None
@@ -94,7 +93,7 @@ def callee_of(target: Callable[..., Any]) -> Callee:
 
 
 def called_by(target: Any) -> tuple[Any, ...]:
-    """What runs when this is called, and says whether it is async or a generator: an object's `__call__` does."""
+    """Return the function to test for being async or a generator. For a callable object that is its `__call__`."""
     return (target,) if inspect.isroutine(target) or isinstance(target, functools.partial) else (target.__call__,)
 
 
@@ -105,13 +104,13 @@ def _named(bound: inspect.BoundArguments) -> dict[str, Any]:
 
 def _spread(signature: inspect.Signature, arguments: Mapping[str, Any],
             by_place: int) -> tuple[list[Any], dict[str, Any]]:
-    """The arguments of a call, with at most so many of the named ones by place, as far as the places go."""
+    """Split named arguments into `args` and `kwargs`, passing up to `by_place` ordinary ones by position."""
     args: list[Any] = []
     kwargs = dict(arguments)
     for one in signature.parameters.values():
         if one.name not in kwargs:
             if one.kind not in _STARS:
-                by_place = 0  # what is behind it has no place any more
+                by_place = 0  # later arguments can no longer be positional
         elif one.kind is one.VAR_POSITIONAL:
             args += kwargs.pop(one.name)
         elif one.kind is one.VAR_KEYWORD:
@@ -122,7 +121,7 @@ def _spread(signature: inspect.Signature, arguments: Mapping[str, Any],
 
 
 def _layers(target: Any) -> Iterator[Any]:
-    """A decorated function, and those below its decorators."""
+    """Yield a decorated function and each function that it wraps."""
     while target is not None:
         yield target
         target = getattr(target, "__wrapped__", None)

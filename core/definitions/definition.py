@@ -1,4 +1,4 @@
-"""One registered job: its code, its settings, how a push binds its arguments and how a node uses them."""
+"""A registered job: its code and options, the binding of its arguments at a push, and the call on a node."""
 
 from __future__ import annotations
 
@@ -22,22 +22,22 @@ if TYPE_CHECKING:
 
 
 class JobDefinition(NamedTuple):
-    """One registered job.
+    """A registered job.
 
     Attributes:
-        callee: the Job subclass, or the function, and what it takes.
-        annotations: of what it takes.
-        permanent: exception classes after which no further attempt is made.
-        retry_method: takes (instance or None, attempt), returns seconds or timedelta; None where a number decides.
-        is_async: handle or the function is a coroutine function.
-        plain_name: the name without the version that it may have: `report` of `report@2`.
-        origin: the module and name of the class or function.
-        home: the module where `@job` stands: another one where a decorator without functools.wraps is between them.
-        inner: of a function that a decorator made: which ones it calls, as far as that can be seen.
-        remakes: its class has code that runs when an instance is made.
-        cron: when it is pushed by itself.
-        calls: what it calls with its own arguments, where those are `args` and `kwargs`.
-        positional: of a Celery or Django task, the names of the parameters that its `args` go to.
+        callee: The Job subclass or function, with its signature.
+        annotations: The callee's annotations.
+        permanent: Exception classes that are not retried.
+        retry_method: A function of (instance or None, attempt) that returns seconds or a timedelta, if the job has one.
+        is_async: `handle` or the function is a coroutine function.
+        plain_name: The name without a version: `report` for `report@2`.
+        origin: The module and name of the class or function.
+        home: The module that applies `@job`. It differs from the origin under a decorator without `functools.wraps`.
+        inner: The functions that a decorator's wrapper calls, as far as they can be detected.
+        remakes: The class runs code of its own when it is instantiated.
+        cron: The job's periodic schedules.
+        calls: The function to which it forwards `args` and `kwargs`, if any.
+        positional: For a Celery or Django task, the names of the parameters that receive its `args`.
     """
 
     name: str
@@ -65,23 +65,23 @@ class JobDefinition(NamedTuple):
 
     @property
     def signature(self) -> inspect.Signature:
-        """What it takes."""
+        """The target's signature."""
         return self.callee.signature
 
     @property
     def all_names(self) -> tuple[str, ...] | None:
-        """A call that gives just these by name, in this order, is its own arguments; None: no call is."""
+        """The keywords, in order, of a call that needs no binding; None if every call needs it."""
         callee = self.callee
         return callee.parameters.names if callee.outer is None and callee.parameters is not None else None
 
     def bind(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> BoundJob:
-        """The job with the arguments of a call.
+        """Bind the job to a call's arguments.
 
         Raises:
-            InvalidArgument: Raised when they do not fit the signature.
+            InvalidArgument: The arguments do not fit the signature.
         """
         callee = self.callee
-        if callee.outer is None and callee.parameters is not None:  # nearly all: the quickest way
+        if callee.outer is None and callee.parameters is not None:  # the fast path, for nearly all jobs
             plain = callee.parameters.bind(args, kwargs)
             if plain is not None:
                 return BoundJob(self, plain)
@@ -93,7 +93,7 @@ class JobDefinition(NamedTuple):
         return BoundJob(self, arguments, by_place)
 
     def bind_instance(self, job: Any) -> BoundJob:
-        """A Job instance with its fields as they are now."""
+        """Bind the job to the current fields of a Job instance."""
         arguments, call = fields_of(job), made_with(job)
         if call is None:
             return BoundJob(self, arguments)
@@ -101,21 +101,21 @@ class JobDefinition(NamedTuple):
         return BoundJob(self, arguments, first=None if _alike(first, arguments) else first)
 
     def call(self, body: Body) -> Any:
-        """Call the function (a coroutine for an async job, to be awaited)."""
+        """Call the function. For an async job, return the coroutine to await."""
         callee = self.callee
         if callee.outer is None and callee.parameters is not None:  # as in bind
             return callee.target(**body.arguments)
         return callee.call(body.arguments, body.by_place)
 
     def lacks(self, body: Body) -> str:
-        """What these arguments need and this code does not meet (`signature_compat.py`); empty where they fit."""
+        """Return the arguments' first unmet need (`signature_compat.py`), or an empty string if they fit."""
         return lacking(self.callee, self.annotations, self.calls, body)
 
     def instance(self, body: Body) -> Any:
-        """The Job instance as it was when it was pushed.
+        """Rebuild the Job instance as it was pushed.
 
-        Its `__post_init__` runs here, too. Where that makes others of the same fields, as one that puts a folder in
-        front of a path, the instance is made of what the first one was made of, and given the fields that were pushed.
+        Its `__post_init__` runs again. If that changes the fields, as by prefixing a path with a folder, the instance
+        is built from the original constructor arguments, and then given the pushed fields.
         """
         arguments = body.arguments
         if not self.remakes:
@@ -132,7 +132,7 @@ class JobDefinition(NamedTuple):
             if first is None:
                 raise
         if first is not None:
-            filled = {name: value for name, value in arguments.items()  # such as an id that is made where none is given
+            filled = {name: value for name, value in arguments.items()  # such as an id generated by default
                       if first.get(name, self.signature.parameters[name].default) is None}
             made = self.target(**copied({**first, **filled}))
         for name, value in arguments.items():
@@ -141,15 +141,15 @@ class JobDefinition(NamedTuple):
         return made
 
     def typed(self, body: Body) -> Body:
-        """The body with arguments that are no plain data made of it again, by their annotations.
+        """Return the body with its non-plain arguments converted back to their annotated types.
 
         Raises:
-            InvalidArgument: Raised when one can't be: it was pushed for other code, or says something else.
+            InvalidArgument: An argument can't be converted: it was pushed for other code, or is malformed.
         """
         first = None if body.first is None else self.typed(body.first)
         if not body.types:
             return body._replace(first=first)
-        from callboard.core.definitions.typed_values import from_plain  # noqa: PLC0415 - for such arguments alone
+        from callboard.core.definitions.typed_values import from_plain  # noqa: PLC0415 - imported lazily
 
         arguments = dict(body.arguments)
         for name, kind in body.types.items():
@@ -164,7 +164,7 @@ class JobDefinition(NamedTuple):
         return body._replace(arguments=arguments, types={}, first=first)
 
     def _meant(self, kwargs: Mapping[str, Any]) -> str:
-        """What to write instead, where options of the push are among the arguments."""
+        """Return a hint for a call that has push options among its arguments."""
         options = [name for name in kwargs if name in PUSH_OPTIONS and name not in self.signature.parameters]
         if not options:
             return ""
@@ -173,7 +173,7 @@ class JobDefinition(NamedTuple):
                 f"queue.push({self.origin[1]}.bind(...), {shown}), where callboard.connect() is the default queue")
 
     def spec(self) -> JobSpec:
-        """What others may know of it without running user code."""
+        """Return the description that other processes can use without running user code."""
         parameters = self.signature.parameters.values()
         named = [p for p in parameters if p.kind not in (p.VAR_KEYWORD, p.VAR_POSITIONAL)]
         outer = self.callee.outer
@@ -194,11 +194,13 @@ class JobDefinition(NamedTuple):
 
 @record
 class BoundJob:
-    """A job and its arguments, ready to be pushed: what `queue.push` takes beside Job instances.
+    """A job with its arguments, as `function.bind(...)` returns it. Pass it to `queue.push` or add it to a workflow.
 
     Attributes:
-        by_place: see `Callee.bind`.
-        first: what a Job instance was made with, if its fields are others by now.
+        definition: Internal: the registered job.
+        arguments: The arguments by parameter name.
+        by_place: Internal: the number of positional arguments, if a decorator may depend on it.
+        first: Internal: a Job instance's constructor arguments, if its fields have changed since.
     """
 
     definition: JobDefinition
@@ -214,5 +216,5 @@ def _alike(first: Mapping[str, Any], second: Mapping[str, Any]) -> bool:
 def _equal(first: Any, second: Any) -> bool:
     try:
         return first is second or (type(first) is type(second) and bool(first == second))
-    except Exception:  # noqa: BLE001 - of the user's own type, or an array that has no single answer
+    except Exception:  # noqa: BLE001 - a user's __eq__, or an array without a truth value
         return False

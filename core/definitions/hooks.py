@@ -1,4 +1,4 @@
-"""Hooks: what an app has done when its node or a child process starts and stops, around each job and each push."""
+"""Hooks that run when a node or worker process starts or stops, and around each job and each push."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ class Hooks:
     """The app's hooks, each list in the order of registration.
 
     Attributes:
-        around: functions that take the job's context and return a context manager, plain or async.
-        around_push: functions that take a Push and return a context manager.
+        around: Functions that take the job's context and return a context manager, sync or async.
+        around_push: Functions that take a Push and return a context manager.
     """
 
     def __init__(self) -> None:
-        """Begin empty."""
+        """Start without hooks."""
         self.node_start: list[Callable[[], Any]] = []
         self.child_start: list[Callable[[], Any]] = []
         self.child_stop: list[Callable[[], Any]] = []
@@ -35,14 +35,14 @@ class Hooks:
 
 @dataclass(slots=True)
 class Push:
-    """A push on its way, as an `around_push` hook sees it.
+    """A push in progress, as an `around_push` hook receives it.
 
     Attributes:
-        names: of the jobs, each once.
-        queue: where they will wait.
-        count: how many jobs there are.
-        headers: what the push gives along; a hook may add to them, before its `yield`.
-        ids: of the jobs, in order, once they are written; empty before.
+        names: The distinct names of the jobs.
+        queue: The name of their queue.
+        count: The number of jobs.
+        headers: The push's headers. A hook may add to them before its `yield`.
+        ids: The jobs' ids, in order. Empty until the jobs are written.
     """
 
     names: tuple[str, ...]
@@ -53,58 +53,109 @@ class Push:
 
 
 hooks: Final = Hooks()
-"""The process's hooks: one process, one app."""
+"""The hooks of this process, which has only one app."""
 
 
 def on_node_start(function: Hook) -> Hook:
-    """Have this called once when a node starts: after the app's import, before any child process exists.
+    """Register a function to call once when a node starts, after the app's import and before any worker process.
 
-    What it loads is in the memory of each child, as children are forked from the process that it runs in. Connections
-    that it opens are closed before that. If it raises, the node does not start, and says why.
+    Worker processes are forked from the process that runs it, so they share the data that it loads. Connections that it
+    opens are closed before the fork. If it raises, the node reports the error and does not start.
+
+    Args:
+        function: A function without parameters.
+
+    Returns:
+        The function, unchanged.
 
     Raises:
-        InvalidArgument: Raised when it is no function.
+        InvalidArgument: `function` is not callable.
+
+    Example:
+        >>> prices = {}
+        >>> @callboard.on_node_start
+        ... def load_prices() -> None:
+        ...     prices.update(basic=5, premium=20)
     """
     hooks.node_start.append(_checked(function, "on_node_start"))
     return function
 
 
 def on_child_start(function: Hook) -> Hook:
-    """Have this called in each child process before its first job: the place for connections and pools.
+    """Register a function to call in each worker process before its first job. Open connections and pools here.
 
-    An async function runs in the loop in which the child runs async jobs; a child with several threads has a loop for
-    each of them, so there it belongs to none. If it raises, the child ends and another one is tried after a while; the
-    event `child.hook_failed` says why, and jobs wait.
+    An async function runs in the event loop of the process's async jobs. A process with several threads has a loop for
+    each, and the hook uses none of those. If it raises, the process exits and another is tried after a delay. Jobs wait
+    meanwhile, and the event `child.hook_failed` gives the reason.
+
+    Args:
+        function: A function without parameters, sync or async.
+
+    Returns:
+        The function, unchanged.
 
     Raises:
-        InvalidArgument: Raised when it is no function.
+        InvalidArgument: `function` is not callable.
+
+    Example:
+        >>> import sqlite3
+        >>> connections = {}
+        >>> @callboard.on_child_start
+        ... def open_database() -> None:
+        ...     connections["shop"] = sqlite3.connect("shop.db")
     """
     hooks.child_start.append(_checked(function, "on_child_start"))
     return function
 
 
 def on_child_stop(function: Hook) -> Hook:
-    """Have this called in each child process that ends in good order, after its last job: to flush and to close.
+    """Register a function to call in each worker process after its last job. Flush and close resources here.
 
-    A child that is killed has no time for it. If it raises, the event `child.hook_failed` says so, and the rest is
-    done all the same.
+    It does not run in a process that is killed. If it raises, the event `child.hook_failed` reports that, and the
+    shutdown continues.
+
+    Args:
+        function: A function without parameters.
+
+    Returns:
+        The function, unchanged.
 
     Raises:
-        InvalidArgument: Raised when it is no function.
+        InvalidArgument: `function` is not callable.
+
+    Example:
+        >>> import logging
+        >>> @callboard.on_child_stop
+        ... def flush_logs() -> None:
+        ...     logging.shutdown()
     """
     hooks.child_stop.append(_checked(function, "on_child_stop"))
     return function
 
 
 def around_job(function: Hook) -> Hook:
-    """Have each run of a job happen within a context manager, plain or async.
+    """Register middleware that wraps each execution of a job.
+
+    The job's exception is raised at the `yield`. An exception from the hook counts as the job's own.
 
     Args:
-        function: takes the run's JobContext. It has one `yield`, at which the job runs, or returns a context manager.
-            What the job raises comes out at the `yield`; what the hook raises counts as if the job had raised it.
+        function: A function that takes the `JobContext`, and either yields once to run the job or returns a context
+            manager. The generator or context manager may be async.
+
+    Returns:
+        The function, unchanged.
 
     Raises:
-        InvalidArgument: Raised when it is no function.
+        InvalidArgument: `function` is not callable.
+
+    Example:
+        >>> @callboard.around_job
+        ... def announce(job: callboard.JobContext):
+        ...     print("starting", job.name)
+        ...     yield
+        >>> job_id = queue.push(square.bind(3))
+        >>> _ = callboard.testing.drain(queue)
+        starting square
     """
     checked = _checked(function, "around_job")
     if isgeneratorfunction(checked):
@@ -117,16 +168,29 @@ def around_job(function: Hook) -> Hook:
 
 
 def around_push(function: Hook) -> Hook:
-    """Have each push that this program makes happen within a context manager: to add headers, to measure.
+    """Register middleware that wraps each push of this program, for example to add headers or to measure it.
 
-    Not around what cron entries push, and what an operator's command does.
+    The push's exception is raised at the `yield`. An exception from the hook before that stops the push. Pushes by cron
+    entries and admin commands are not wrapped.
 
     Args:
-        function: takes a `Push`. It has one `yield`, at which the jobs are written, or returns a context manager. What
-            the push raises comes out at the `yield`; what the hook raises stops the push.
+        function: A synchronous function that takes a `Push`, and either yields once to write the jobs or returns a
+            context manager.
+
+    Returns:
+        The function, unchanged.
 
     Raises:
-        InvalidArgument: Raised when it is no function, or an async one: a push waits for its store, not for the loop.
+        InvalidArgument: `function` is not callable, or is async.
+
+    Example:
+        >>> @callboard.around_push
+        ... def add_origin(push: callboard.Push):
+        ...     push.headers["origin"] = "shop"
+        ...     yield
+        ...     print("pushed", *push.ids)
+        >>> job_id = queue.push(send_receipt.bind(17), id="receipt:17")
+        pushed receipt:17
     """
     checked = _checked(function, "around_push")
     if isasyncgenfunction(checked) or iscoroutinefunction(checked):
@@ -136,7 +200,7 @@ def around_push(function: Hook) -> Hook:
 
 
 def name_of_hook(function: Callable[..., Any]) -> str:
-    """Where its definition is found: `shop.jobs.open_pool`."""
+    """Return a hook's qualified name, such as `shop.jobs.open_pool`."""
     return f"{getattr(function, '__module__', '?')}.{getattr(function, '__qualname__', type(function).__name__)}"
 
 

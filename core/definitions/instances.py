@@ -1,4 +1,4 @@
-"""Job instances as arguments: what their fields are, and what they were made with."""
+"""The fields and constructor arguments of Job instances."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ _MADE_WITH: Final = "_callboard_made_with"
 
 
 def fields_of(job: Any) -> dict[str, Any]:
-    """The arguments of a Job instance; a `field(init=False)` is none."""
+    """Return a Job instance's arguments: its fields, except those with `init=False`."""
     return {field.name: getattr(job, field.name) for field in dataclasses.fields(job) if field.init}
 
 
 def made_with(job: Any) -> tuple[tuple[Any, ...], dict[str, Any]] | None:
-    """The call that made an instance, where code of its class has changed it since, or may have."""
+    """Return an instance's constructor arguments if its class has code that may have changed them, else None."""
     found: tuple[tuple[Any, ...], dict[str, Any]] | None = job.__dict__.get(_MADE_WITH)
     return found
 
 
 def copied(arguments: Mapping[str, Any]) -> dict[str, Any]:
-    """The same, with containers of their own: who changes one in place leaves the others as they are."""
+    """Copy arguments and their top-level containers, so that changes in place do not affect the originals."""
     return {name: _copied(value) for name, value in arguments.items()}
 
 
 def remembering(init: Callable[..., None]) -> Callable[..., None]:
-    """An `__init__` that notes what it is given, before code of the class makes something else of it."""
+    """Wrap an `__init__` to record its arguments before the class's code can change them."""
 
     @functools.wraps(init)
     def remember(self: Any, *args: Any, **kwargs: Any) -> None:

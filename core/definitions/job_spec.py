@@ -1,4 +1,4 @@
-"""What a node tells others of a job, so that they can push it without running its code."""
+"""The description of a job that a node publishes, so that others can push it without running its code."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from callboard.core.records.values import record
 
 
 class CronEntry(NamedTuple):
-    """When a job is pushed by itself: a cron entry without its job."""
+    """One periodic schedule of a job."""
 
     name: str
     cron: str
@@ -22,18 +22,18 @@ class CronEntry(NamedTuple):
 
 @record
 class JobSpec:
-    """A job as its node knows it.
+    """A job as its node defines it.
 
     Attributes:
-        fields: argument names in order; required ones are named in `required`.
-        options: what its class or decorator says.
-        open_ended: takes further keyword arguments.
-        doc: the first line of its docstring.
-        cron: when it is pushed by itself.
-        types: what arguments are annotated with: `int|None`, or another type's name.
-        meets: what its function is like beside the names of its fields: see `core/definitions/argument_fit.py`.
-        key_defaults: what stands in its keys for arguments that are left out: see `core/definitions/argument_keys.py`.
-        positional: of a Celery or Django task, the names of the parameters that its `args` go to.
+        fields: The argument names, in order. `required` lists those without a default.
+        options: The options from its class or decorator.
+        open_ended: It accepts further keyword arguments.
+        doc: The first line of its docstring.
+        cron: Its periodic schedules.
+        types: Each argument's type names, such as `int|None`.
+        meets: The needs that its function meets besides its field names; see `argument_fit.py`.
+        key_defaults: The text that key patterns use for omitted arguments; see `argument_keys.py`.
+        positional: For a Celery or Django task, the names of the parameters that receive its `args`.
     """
 
     name: str
@@ -52,14 +52,14 @@ class JobSpec:
     if not TYPE_CHECKING:
 
         def __getattr__(self, name: str) -> Any:
-            """Programs that are older than `options` ask for `spec.max_attempts` and the like."""
+            """Provide `spec.max_attempts` and the like for programs that predate `options`."""
             if name in _FLAT:
                 return _flat(self.options)[name]
             raise AttributeError(f"a JobSpec has no {name!r}")
 
 
 def _flat(options: JobOptions) -> dict[str, object]:
-    """The options that a spec also has as attributes, with their defaults."""
+    """Return the options that a spec also has as attributes, with their defaults."""
     unique = options.unique
     return {
         "queue": options.queue or "default", "max_attempts": options.max_attempts, "timeout_s": options.timeout_s,

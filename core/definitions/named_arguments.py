@@ -1,4 +1,4 @@
-"""Arguments of a job that is pushed by its name: checked and read by what a node tells of it, without its code."""
+"""Parsing and validation of the arguments of a job that is pushed by name, using only its `JobSpec`."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ _BOOLS: Final = {"true": True, "yes": True, "on": True, "1": True,
 
 def named_arguments(spec: JobSpec, arguments: Mapping[str, Any],
                     texts: Mapping[str, str]) -> tuple[dict[str, Any], dict[str, str]]:
-    """All arguments as plain data, and how the node reads those that are annotated with a type of their own.
+    """Return all arguments as plain data, and the type labels of those that the node must convert.
 
     Args:
-        spec: what a node tells of the job.
-        arguments: plain data.
-        texts: further ones, as typed into a shell.
+        spec: The job's description, from a node.
+        arguments: Arguments that are plain data already.
+        texts: Further arguments, as command-line strings.
 
     Raises:
-        InvalidArgument: Raised when one is missing, or is not what it is annotated with, where that is plain.
-        UnknownOption: Raised when one has no such name; says "did you mean" where one is near.
+        InvalidArgument: An argument is missing, or does not match its plain annotation.
+        UnknownOption: An argument's name is unknown. The message suggests a similar one, if any.
     """
     _check_names(spec, (*arguments, *texts))
     kinds = {name: kind for name, kind in spec.types.items() if kind}

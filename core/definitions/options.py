@@ -1,4 +1,4 @@
-"""Options of a job: one row each in OPTIONS, from which what takes, merges, checks and explains them is made."""
+"""Job options. The table OPTIONS drives their parsing, merging, validation and documentation."""
 
 from __future__ import annotations
 
@@ -35,27 +35,35 @@ ATTEMPTS_MAX: Final = 1_000
 FACTOR_MAX: Final = 100.0
 HEADERS_MAX: Final = 32
 HEADER_MAX: Final = 1_000
-"""Limit of a header's value, in characters."""
+"""The maximum length of a header's value, in characters."""
 TAGS_MAX: Final = 20
 TAG_MAX: Final = 100
-"""Limit of a tag, in characters."""
+"""The maximum length of a tag, in characters."""
 
 
 @dataclass(frozen=True, slots=True)
 class Unique:
-    """A unique key, and how long a job holds it: a push that meets a held key makes no job, and gets the holder's id.
+    """A deduplication key, and the time for which a job holds it.
 
-    A job that was cancelled, has expired, or was purged or forgotten holds no key.
+    Pushing with a held key creates no job, and returns the holder's id. A job that is cancelled, expired, purged or
+    forgotten releases its key. Give at most one of `until`, `period` and `debounce`.
 
     Args:
-        key: 1 to 200 printable characters; one for all queues of the store.
-        until: "done" (until the job has ended, however), or "started" (until a node has it: then the next may wait).
-        period: instead of both, seconds or timedelta from the push on, also when the job has ended.
-        debounce: instead of both, seconds or timedelta: of many pushes the last one runs, so long after it, and at most
-            ten times as long after the first. The key is held until then, against such pushes of the same job.
+        key: 1 to 200 printable characters. All queues of a store share the keys.
+        until: "done" (the default) holds the key until the job ends in any way. "started" holds it until a node has the
+            job, so that the next one can be queued meanwhile.
+        period: Seconds or a timedelta for which the key is held from the push, even if the job ends sooner.
+        debounce: Seconds or a timedelta. Of a burst of pushes only the last one runs: this long after it, and at most
+            ten times as long after the first. Until then the key is held against debounced pushes of the same job.
 
     Raises:
-        InvalidArgument: Raised when a value is of the wrong type or out of range.
+        InvalidArgument: A value has the wrong type or is out of range, or the arguments conflict.
+
+    Example:
+        >>> hourly = callboard.Unique("receipt:17", period=3600)
+        >>> first = queue.push(send_receipt.bind(17), unique=hourly)
+        >>> queue.push(send_receipt.bind(17), unique=hourly) == first
+        True
     """
 
     key: str
@@ -81,25 +89,25 @@ class Unique:
 
     @property
     def debounce_s(self) -> float | None:
-        """Seconds after the last push; None: the first push is the one that counts."""
+        """The debounce time in seconds, or None if the first push wins."""
         return None if self.debounce is None else seconds(self.debounce, "debounce", above_zero=True)
 
     @property
     def holds(self) -> UniqueUntil:
-        """How long the key is held."""
+        """The rule for releasing the key, as it is stored."""
         if self.period is not None:
             return UniqueUntil.PERIOD
         return UniqueUntil.STARTED if self.until == "started" else UniqueUntil.DONE
 
     @property
     def period_s(self) -> float | None:
-        """Seconds from the push on; None: until what `holds` says."""
+        """The period in seconds, or None if there is none."""
         return None if self.period is None else seconds(self.period, "period", above_zero=True)
 
 
 @record
 class JobOptions:
-    """Options of one job; None leaves the choice to the next in line (push, class, queue's WorkerConfig, default)."""
+    """The options of one job. None defers to the next level: push, class, the queue's WorkerConfig, default."""
 
     queue: str | None = None
     delay_s: float | None = None
@@ -118,10 +126,10 @@ class JobOptions:
     serial: str | None = None
 
     def over(self, below: JobOptions) -> JobOptions:
-        """These options, and those of `below` where these say nothing.
+        """Return these options, with the unset ones taken from `below`.
 
         Raises:
-            InvalidArgument: Raised when these and those contradict each other.
+            InvalidArgument: The merged options contradict each other.
         """
         merged = JobOptions(*[lower if upper is None else upper
                               for upper, lower in zip(_values(self), _values(below), strict=True)])
@@ -145,14 +153,14 @@ def keys_in(options: JobOptions) -> tuple[str, ...]:
 
 
 def has_patterns(own: JobOptions) -> bool:
-    """Whether a job's own options have keys that are made of its arguments: `core/definitions/argument_keys.py`."""
+    """Return True if a definition's options contain key patterns; see `argument_keys.py`."""
     if own.limit is None and own.unique is None and own.tenant is None and own.tags is None and own.serial is None:
         return False
     return any("{" in key or "}" in key for key in keys_in(own))
 
 
 def patterns_in(own: JobOptions, given: JobOptions) -> JobOptions | None:
-    """Those of a job's own keys that a push with these options leaves in force, if they are made of its arguments."""
+    """Return the definition's keys that a push does not override, or None if there is no pattern among them."""
     if not has_patterns(own):
         return None
     left = JobOptions(limit=None if given.limit else own.limit, unique=None if given.unique else own.unique,
@@ -162,22 +170,14 @@ def patterns_in(own: JobOptions, given: JobOptions) -> JobOptions | None:
 
 
 def once_or_more(max_attempts: int | None) -> None:
-    """Refuse more attempts than one of an at_most_once job.
-
-    Raises:
-        InvalidArgument: Raised when more are asked for.
-    """
+    """Check the `max_attempts` of an at_most_once job. Raises InvalidArgument if it is more than one."""
     if max_attempts is not None and max_attempts > 1:
         raise InvalidArgument(f"max_attempts={max_attempts} contradicts at_most_once: such a job never starts twice; "
                               "leave one of them out")
 
 
 def backoff_of(value: object) -> Backoff:
-    """A Backoff from seconds, a timedelta or a Backoff.
-
-    Raises:
-        InvalidArgument: Raised when it is anything else, or out of range.
-    """
+    """Return a validated Backoff from seconds, a timedelta or a Backoff. Raises InvalidArgument."""
     if not isinstance(value, Backoff):
         return Backoff(seconds(value, "retry_after"))
     seconds(value.base_s, "backoff base_s")
@@ -190,28 +190,20 @@ def backoff_of(value: object) -> Backoff:
 
 
 def headers_of(value: object) -> dict[str, str] | None:
-    """Headers, a dict of strings to strings, sorted; at most 32. None where there are none.
-
-    Raises:
-        InvalidArgument: Raised when it is anything else.
-    """
+    """Validate and sort up to 32 string headers. Return None if there are none. Raises InvalidArgument."""
     pairs: Any = value
     if not isinstance(value, dict) or len(pairs) > HEADERS_MAX:
         raise InvalidArgument("headers must be a dict of at most 32 strings to strings")
     for name, one in pairs.items():
         if not (type(name) is type(one) is str and 0 < len(name) <= NAME_MAX and 0 < len(one) <= HEADER_MAX
-                and name.isprintable() and one.isprintable()):  # what `text` asks, in a third of the time
+                and name.isprintable() and one.isprintable()):  # the checks of `text`, in a third of the time
             text(name, "header name")
             text(one, f"header {name!r}", HEADER_MAX)
     return dict(sorted(pairs.items()) if len(pairs) > 1 else pairs) or None
 
 
 def unique_of(value: object) -> Unique:
-    """A Unique from a key or a Unique; its times are in seconds.
-
-    Raises:
-        InvalidArgument: Raised when it is anything else.
-    """
+    """Convert a key or a Unique to a Unique with durations in seconds. Raises InvalidArgument."""
     if not isinstance(value, Unique):
         return Unique(text(value, "unique"))
     if isinstance(value.debounce, timedelta):
@@ -220,22 +212,14 @@ def unique_of(value: object) -> Unique:
 
 
 def tags_of(value: object) -> tuple[str, ...] | None:
-    """Tags, a list of strings, each once, in the order given; at most 20 of 100 characters. None where there are none.
-
-    Raises:
-        InvalidArgument: Raised when it is anything else.
-    """
+    """Validate and deduplicate tags, keeping their order. Return None if there are none. Raises InvalidArgument."""
     if not isinstance(value, (list, tuple)) or len(cast("list[object]", value)) > TAGS_MAX:
         raise InvalidArgument(f"tags must be a list of at most {TAGS_MAX} strings, not {quoted(value)}")
     return tuple(dict.fromkeys(text(tag, "a tag", TAG_MAX) for tag in cast("list[object]", value))) or None
 
 
 def exception_classes(value: object) -> tuple[type[BaseException], ...]:
-    """Exception classes from one, or from a tuple or list of them.
-
-    Raises:
-        InvalidArgument: Raised when it is anything else.
-    """
+    """Convert an exception class, or a tuple or list of them, to a tuple. Raises InvalidArgument."""
     classes = cast("Sequence[object]", value if isinstance(value, (tuple, list)) else (value,))
     for one in classes:
         if not isinstance(one, type) or not issubclass(one, BaseException):
@@ -247,23 +231,23 @@ Kind = Literal["name", "key", "seconds", "whole", "flag", "words", "pairs", "ins
 
 
 SEVERAL: Final = ("words", "pairs", "classes")
-"""Kinds that are several values."""
+"""The kinds that take several values."""
 
 
 class Option(NamedTuple):
-    """One option of a job, as `queue.push(job, NAME=...)`, `@job(NAME=...)` or an attribute of a Job class give it.
+    """One job option, as given by `queue.push(job, NAME=...)`, `@job(NAME=...)` or an attribute of a Job class.
 
     Attributes:
-        kind: what it takes; the command line reads it so.
-        meaning: for the manual and `--help`.
-        in_code: what the manual says behind the meaning, for who writes Python.
-        check: returns the value as JobOptions has it, or raises InvalidArgument.
-        field: of JobOptions; empty where it says nothing that a job's class and a push could both say.
-        body: its key in a job's body, for what only the node that runs the job looks at. Without one, stores have a
-            column for it, and NewJob a field of the same name.
-        default: for the manual.
-        takes: for the manual, where `kind` does not say all.
-        flag: of `callboard push`; made from the name unless given.
+        kind: The type of its value, by which the command line parses it.
+        meaning: The description for the manual and `--help`.
+        in_code: Python-specific text that the manual appends to `meaning`.
+        check: A function that returns the value for JobOptions, or raises InvalidArgument.
+        field: Its field in JobOptions; empty if it needs no merging between definition and push.
+        body: Its key in a job's body, if only the executing node reads it. Otherwise stores have a column for it, and
+            NewJob a field of the same name.
+        default: The default, as the manual shows it.
+        takes: The accepted types for the manual, if `kind` is not enough.
+        flag: Its flag in `callboard push`. Defaults to one derived from the name.
     """
 
     name: str
@@ -323,18 +307,18 @@ OPTIONS: Final = {option.name: option for option in (
 )}
 PUSH_OPTIONS: Final = tuple(option.name for option in OPTIONS.values() if option.of_push)
 JOB_OPTIONS: Final = tuple(option.name for option in OPTIONS.values() if option.of_job)
-"""What the decorator or a class's attributes may give."""
+"""The options that the decorator or class attributes may set."""
 NOT_RESERVED: Final = frozenset({"limit", "tenant", "serial"})
-"""Options whose names a job class may use for itself: for a field, or for a value of another type, as `limit = 100`.
+"""Options whose names a job class may use for a field, or for a value of another type, as in `limit = 100`.
 
-Such a class says the option as `job_limit` or `job_tenant`. Any class says `job_serial`.
+Such a class sets the option as `job_limit` or `job_tenant`. Every class sets `serial` as `job_serial`.
 """
 STORED: Final = tuple(option for option in OPTIONS.values() if option.field and not option.body)
 CARRIED: Final = tuple(option for option in OPTIONS.values() if option.body)
 
 
 class JobSettings(TypedDict, total=False):
-    """What `@job(...)` takes, for who checks types."""
+    """The options of `@job(...)`, for type checkers and editors."""
 
     queue: str | None
     delay: float | timedelta | None
@@ -377,11 +361,11 @@ class PushOptions(TypedDict, total=False):
 
 
 def parse_options(given: Mapping[str, Any], *, allowed: Iterable[str] = PUSH_OPTIONS, what: str = "push") -> JobOptions:
-    """Check options as users give them.
+    """Validate options as users give them.
 
     Raises:
-        UnknownOption: Raised when a name is not among `allowed`; says "did you mean" where one is near.
-        InvalidArgument: Raised when a value is out of range or of the wrong type.
+        UnknownOption: A name is not in `allowed`. The message suggests a similar one, if any.
+        InvalidArgument: A value is out of range or has the wrong type.
     """
     found: dict[str, Any] = {}
     for name, value in given.items():
@@ -398,7 +382,11 @@ def parse_options(given: Mapping[str, Any], *, allowed: Iterable[str] = PUSH_OPT
 
 
 def _unknown(what: str, name: str, allowed: Iterable[str]) -> UnknownOption:
-    """Other queues take a rate or a concurrency as an option; "did you mean 'limit'" would make a key of the number."""
+    """Build the error for an unknown option.
+
+    Other queues take a rate or a concurrency as an option. Suggesting `limit` for those would turn the number into a
+    key.
+    """
     words = name.lower().split("_")
     if "limit" in allowed and not {"rate", "ratelimit", "throttle", "concurrency", "concurrent"}.isdisjoint(words):
         return UnknownOption(f"{what} has no option {name!r}: {HOW_TO_LIMIT}")
@@ -409,7 +397,7 @@ def _unknown(what: str, name: str, allowed: Iterable[str]) -> UnknownOption:
 
 
 def check_options(holder: object, options: Iterable[Option]) -> None:
-    """Check the fields that came from another process, be they of JobOptions or of a NewJob. Raises InvalidArgument."""
+    """Validate the fields of a JobOptions or NewJob that came from another process. Raises InvalidArgument."""
     for option in options:
         value = getattr(holder, option.field)
         if value is not None:
@@ -417,10 +405,10 @@ def check_options(holder: object, options: Iterable[Option]) -> None:
 
 
 def due_in(given: Mapping[str, Any], now_ms: Callable[[], int]) -> Mapping[str, Any]:
-    """A push's options with what `eta` or `at` says as the delay from now on, by the clock that jobs are due by.
+    """Return a push's options with `eta` or `at` converted to a delay, by the clock that makes jobs due.
 
     Raises:
-        InvalidArgument: Raised when it is no aware datetime, more than ten years ahead, or not the only one.
+        InvalidArgument: The time is not an aware datetime, is more than ten years ahead, or is given more than once.
     """
     if "eta" not in given and "at" not in given:
         return given

@@ -1,4 +1,4 @@
-"""What a job's function takes, worked out once: binding a plain call costs a tenth of what `inspect` takes for it."""
+"""Precomputed parameters of a job's function, which bind a simple call ten times faster than `inspect`."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ _BY_NAME = inspect.Parameter.KEYWORD_ONLY
 
 
 class Parameters(NamedTuple):
-    """Of a function without `*args`, `**kwargs` and positional-only ones.
+    """The parameters of a function without `*args`, `**kwargs` or positional-only ones.
 
     Attributes:
-        names: in order; the first `positional` of them may be given by place.
-        required: have no default.
+        names: All names, in order. The first `positional` of them may be passed by position.
+        required: The names without a default.
     """
 
     names: tuple[str, ...]
@@ -25,7 +25,7 @@ class Parameters(NamedTuple):
     required: frozenset[str]
 
     def bind(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any] | None:
-        """A call's arguments by name, in order, without defaults; None where they don't fit: `inspect` says why."""
+        """Return a call's arguments by name, in order, without defaults. On a mismatch, None: `inspect` says why."""
         names = self.names
         if not kwargs and len(args) == self.positional == len(names):
             return dict(zip(names, args))  # noqa: B905 - they are equally long, and a keyword doubles the time
@@ -41,7 +41,7 @@ class Parameters(NamedTuple):
 
 
 def parameters_of(signature: inspect.Signature) -> Parameters | None:
-    """None where it has others: such a call is bound by `inspect`."""
+    """Return a signature's parameters, or None if it has kinds that only `inspect` can bind."""
     found = tuple(signature.parameters.values())
     if any(one.kind not in (_PLAIN, _BY_NAME) for one in found):
         return None

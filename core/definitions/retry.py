@@ -1,4 +1,4 @@
-"""How long to wait before the next attempt."""
+"""The delay before a retry."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ if TYPE_CHECKING:
     from callboard.core.records import Backoff
 
 _GROWTH_MAX: Final = 700.0
-"""The logarithm of what still is a float: more is only asked for with a base that is next to nothing."""
+"""About the logarithm of the largest float. Only a tiny base can grow this much without reaching the cap."""
 
 
 def backoff(policy: Backoff, attempt: int, draw: float) -> float:
-    """Seconds to wait after an attempt that ended without success.
+    """Return the delay in seconds after a failed attempt.
 
     `Backoff(60)` is always 60 s; `Backoff(1, factor=2)` is `2 ** (attempt - 1)` seconds.
 
     Args:
-        policy: base, factor, cap and jitter.
-        attempt: the one that ended, 1 for the first.
-        draw: a random number in [0, 1): with jitter j the delay is drawn from (1 - j) to 1 times its length.
+        policy: The base, factor, cap and jitter.
+        attempt: The number of the failed attempt, starting at 1.
+        draw: A random number in [0, 1). With jitter j, the delay is scaled by a factor between 1 - j and 1.
 
     Returns:
         0 to policy.cap_s, and never more than ten years.
@@ -30,7 +30,7 @@ def backoff(policy: Backoff, attempt: int, draw: float) -> float:
     cap_s = min(policy.cap_s, DELAY_MAX_S)
     if policy.base_s <= 0 or cap_s <= 0:
         return 0.0
-    # In logarithms, for factor ** attempt overflows at a few hundred attempts.
+    # Compare logarithms, since factor ** attempt overflows after a few hundred attempts.
     steps, factor = max(attempt - 1, 0), max(policy.factor, 1.0)
     growth = steps * math.log(factor)
     capped = growth > _GROWTH_MAX or math.log(policy.base_s) + growth >= math.log(cap_s)

@@ -1,8 +1,8 @@
-"""What a job's arguments need of its function, and how nodes tell which needs theirs meet.
+"""Routing of jobs to nodes whose function accepts their arguments.
 
-While code is deployed, nodes have several forms of one job. Arguments that don't fit a node's function are refused
-before any of the job runs, and the job waits on a shelf (`core/leader/unroutable.py`) for a node whose function takes
-them. What such a function must be like is a *need*, a short text:
+During a deployment, nodes may have different signatures for one job. A node rejects arguments that don't fit before any
+of the job runs. The job is then unroutable (`core/leader/unroutable.py`) until a node's function accepts them. A
+requirement on that function is a *need*, written as a short string:
 
 | need | the function |
 |---|---|
@@ -10,11 +10,11 @@ them. What such a function must be like is a *need*, a short text:
 | `day:date` | reads this argument as that type |
 | `order.note` | reads this field of a dataclass that is the argument `order` |
 | `=order` | needs these arguments, and no others |
-| `#2` | takes so many arguments by place |
+| `#2` | takes this many positional arguments |
 
-A session registers a mark for each need that its node meets. Marks look like those of payload keys
-(`core/storage/key_fingerprints.py`), so leaders that know nothing of needs give these jobs to the right nodes, too.
-`core/definitions/argument_fit.py` compares functions and arguments.
+A session registers a mark (a short hash) for each need that its node meets. Marks have the format of payload key
+fingerprints (`core/storage/key_fingerprints.py`), so leaders that predate needs also route these jobs correctly.
+`argument_fit.py` compares functions and arguments.
 """
 
 from __future__ import annotations
@@ -30,46 +30,46 @@ if TYPE_CHECKING:
     from callboard.core.definitions.job_spec import JobSpec
 
 JUST: Final = "="
-"""Begins the need of a function that requires no other arguments."""
+"""The prefix of a need for a function that requires no other arguments."""
 PLACES: Final = "#"
-"""Begins the need of one that takes so many by place."""
+"""The prefix of a need for a number of positional arguments."""
 AS: Final = ":"
-"""Stands before the type that an argument is read as."""
+"""The separator between an argument and its type."""
 A_FUNCTION: Final = "a function that "
-"""Begins what is missing where no node's function meets a need."""
+"""The start of the description of a need that no node meets."""
 FIELD: Final = "."
-"""Stands before a field of the type that an argument has."""
+"""The separator between an argument and one of its fields."""
 _MARK: Final = "~k"
 _LETTERS: Final = "ghijklmnopqrstuvGHIJKLMNOPQRSTUV"
-"""None is a digit of a key's id, so no mark is both."""
+"""An alphabet without hex digits, so that no mark collides with a key fingerprint."""
 _JOB_LETTERS: Final = 3
 _NEED_LETTERS: Final = 5
 
 
 def marks(spec: JobSpec) -> Iterator[str]:
-    """What a session registers of a job that its node defines."""
+    """Return the marks that a session registers for one of its node's jobs."""
     return (mark(spec.name, need) for need in (*spec.fields, *spec.meets))
 
 
 @lru_cache(maxsize=4096)
 def mark(name: str, need: str) -> str:
-    """The mark of who meets a need of the jobs of this name."""
+    """Return the mark for one need of the named job."""
     return f"{_of_job(name)}{_letters(f'{name}{chr(0)}{need}', _NEED_LETTERS)}"
 
 
 def is_need(known: str) -> bool:
-    """Whether this is the mark of a need, among all that a session registers."""
+    """Return True if a name that a session registers is the mark of a need."""
     return known.startswith(_MARK) and all(letter in _LETTERS for letter in known[len(_MARK):])
 
 
 def of_job(found: Iterable[str], name: str) -> Iterator[str]:
-    """Those of these marks that may be a need's of this job."""
+    """Return the marks that may belong to needs of the named job."""
     begins = _of_job(name)
     return (one for one in found if one.startswith(begins))
 
 
 def fault(need: str) -> str:
-    """What is wrong with a call of a function that does not meet this need."""
+    """Describe the mismatch between a call and a function that does not meet its need."""
     if need.startswith(JUST):
         return f"{need[1:].replace(',', ', ') or 'no arguments'} given, and it needs more"
     if need.startswith(PLACES):
@@ -82,7 +82,7 @@ def fault(need: str) -> str:
 
 
 def in_words(need: str) -> str:
-    """What a function does that meets this need, behind "a function that"."""
+    """Describe a need as the continuation of "a function that"."""
     if need.startswith(JUST):
         return f"is content with {need[1:].replace(',', ', ') or 'no arguments'}"
     if need.startswith(PLACES):

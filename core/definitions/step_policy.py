@@ -1,4 +1,4 @@
-"""`@callboard.step`: attempts, backoff and a timeout of a step's own."""
+"""The attempts, backoff and timeout that `@callboard.step` gives a step."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Datetimes in msgpack: it knows instants alone, so their time zones travel beside them, in the order they come."""
+"""Time zones for datetimes in msgpack, which stores only instants. The zones are sent as a list, in traversal order."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ _SECOND: Final = timedelta(seconds=1)
 
 
 class ZonedPacker:
-    """Packs plain data with aware datetimes.
+    """An encoder for plain data with aware datetimes.
 
     Args:
-        exact: refuse what would come back as another type: a tuple, a subclass of int, str and so on.
-        naive: pack datetimes without a time zone as text, for a type to read.
+        exact: Reject values that would be decoded as another type, such as tuples and subclasses of int or str.
+        naive: Encode naive datetimes as text, for an annotated type to parse.
 
     Attributes:
-        zones: of the datetimes so far: an IANA name, seconds from UTC, or nothing for UTC itself.
+        zones: The zone of each datetime so far: an IANA name, an offset in seconds, or an empty string for UTC.
     """
 
     def __init__(self, *, exact: bool = False, naive: bool = False) -> None:
@@ -36,7 +36,7 @@ class ZonedPacker:
         self._packer = msgpack.Packer(default=self._other, strict_types=exact, **SMALL)
 
     def pack(self, value: object) -> bytes:
-        """As msgpack. Raises TypeError and what else msgpack raises."""
+        """Encode a value as msgpack. Raises TypeError and msgpack's other errors."""
         data: bytes = self._packer.pack(value)
         return data
 
@@ -54,7 +54,7 @@ class ZonedPacker:
 
 
 def with_zones(value: Any, zones: Iterable[object]) -> Any:
-    """Decoded data, changed in place: its datetimes are in these zones again. Raises CodecError."""
+    """Restore the time zones of the datetimes in decoded data, in place, and return it. Raises CodecError."""
     whole, left = [value], iter(zones)
     within: list[tuple[Any, Iterator[Any]]] = [(whole, iter((0,)))]  # no recursion: it may be nested deeply
     while within:

@@ -1,6 +1,6 @@
-"""Values of types that msgpack doesn't know, as plain data and back, by the type alone: no pickle.
+"""Conversion of annotated types to plain data and back, without pickle.
 
-Loaded when the first such value comes: msgspec costs a process 13 ms and 2 MB.
+This module is imported on first use, because msgspec costs a process 13 ms and 2 MB.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from callboard.core.text.typed import duration_s
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-_NATIVE: Final = (bytes, datetime)  # of to_builtins: convert takes a datetime as it is, and reads one from text, too
+_NATIVE: Final = (bytes, datetime)  # for to_builtins; convert accepts a datetime or its text anyway
 
 
 def to_plain(value: Any, annotation: Any) -> tuple[Any, str, dict[str, Any]]:
-    """Plain data, the name of that type of the annotation by which it becomes the same value again, and what is unset.
+    """Return a value as plain data, the label of the annotated type that restores it, and its unset fields.
 
     Raises:
-        TypeError: Raised when none does; says why.
+        TypeError: No type in the annotation restores the value. The message says why.
     """
     why = f"it is no {annotation if annotation in (None, '') else label(annotation)}"
     for member in sorted(members(annotation), key=lambda one: one is not type(value)):
@@ -45,7 +45,7 @@ def to_plain(value: Any, annotation: Any) -> tuple[Any, str, dict[str, Any]]:
             unset = unset_in(value) if arrives else {}
         except TimeLimitExceeded:
             raise
-        except Exception as error:  # noqa: BLE001 - of the user's own type: its code may raise anything
+        except Exception as error:  # noqa: BLE001 - a user's type may raise anything
             why = str(error)
             continue
         if arrives:
@@ -55,24 +55,24 @@ def to_plain(value: Any, annotation: Any) -> tuple[Any, str, dict[str, Any]]:
 
 
 def from_plain(value: Any, annotation: Any, name: str, unset: object = None) -> Any:
-    """The value that was pushed. Raises what its type raises, or TypeError where the annotation has no such type."""
+    """Restore a pushed value. Raises its type's errors, or TypeError if the annotation lacks the named type."""
     told: Exception | None = None
     for member in members(annotation):
         if name in (AS_ANNOTATED, label(member)) and member is not type(None):
             try:
                 return with_unset(_back(value, member, text=name == AS_ANNOTATED), unset)
-            except Exception as error:  # noqa: BLE001 - the next one may take it; the first one's error is told
+            except Exception as error:  # noqa: BLE001 - try the next type, and report the first error
                 told = told or error
     raise told or TypeError(f"it was pushed as {name}, and here it is annotated with something else")
 
 
 def as_fitting(value: Any, annotation: Any, name: str, unset: object) -> Any:
-    """A result as the first type of an annotation that it fits, which need not be the one that it was packed by.
+    """Convert a result to the first annotated type that fits, which need not be the one that encoded it.
 
-    The type of this name is tried first; then plain ones where it has no name, as it was plain, and else the others.
+    The named type is tried first. Next come plain types if the result was plain (`name` is empty), else the others.
 
     Raises:
-        TypeError: Raised when it fits none.
+        TypeError: No type fits.
     """
     told: Exception | None = None
     for member in sorted(members(annotation), key=lambda one: (label(one) != name, says_more(one) != bool(name))):
@@ -86,7 +86,7 @@ def as_fitting(value: Any, annotation: Any, name: str, unset: object) -> Any:
 
 
 def as_itself(value: Any) -> bool:
-    """Whether it would arrive as it is, were it annotated with its own type."""
+    """Return True if a value would survive a round trip when annotated with its own type."""
     try:
         to_plain(value, type(value))
     except TypeError:
@@ -95,7 +95,7 @@ def as_itself(value: Any) -> bool:
 
 
 def _same(one: Any, other: Any) -> bool:
-    """Whether two values are alike in all their parts: some types compare nothing, and no NaN is equal to another."""
+    """Compare two values structurally, since some types lack `__eq__` and NaN never equals NaN."""
     if type(one) is not type(other):
         return False
     if one == other or (one != one and other != other):  # noqa: PLR0124 - NaN alone differs from itself
@@ -112,7 +112,7 @@ def _plain(value: Any) -> Any:
     if isinstance(value, Enum):
         return value.value if isinstance(value.value, (str, int)) else value.name
     if isinstance(value, (set, frozenset)):
-        value = sorted(cast("Iterable[Any]", value), key=repr)  # the same set is the same bytes
+        value = sorted(cast("Iterable[Any]", value), key=repr)  # equal sets encode identically
     return msgspec.to_builtins(value, builtin_types=_NATIVE, str_keys=True, enc_hook=_other)
 
 
@@ -162,7 +162,7 @@ def _made(kind: Any, value: Any) -> Any:
 
 
 def _is_text(name: str) -> bool:
-    """A file's name is bytes to the system: those that are no UTF-8 become characters that nothing else can hold."""
+    """Return False if a file name holds surrogates, which represent bytes that are not valid UTF-8."""
     try:
         name.encode()
     except UnicodeEncodeError:

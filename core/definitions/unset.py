@@ -1,7 +1,7 @@
-"""Fields of pydantic's models that nobody has set: their values travel as all others, and their names beside them.
+"""Unset fields of pydantic models. Their values are sent like all others, and their names separately.
 
-A value of `default_factory` must arrive as it is, and still be left out by `model_dump(exclude_unset=True)`. The names
-stand in a tree: under "" those of a model, and under a field's name or an element's place the tree of that part.
+A value from `default_factory` must arrive unchanged, and still be omitted by `model_dump(exclude_unset=True)`. The
+names form a tree: the key "" holds a model's unset names, and a field's name or an element's index holds a subtree.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 
 
 def unset_in(value: Any) -> dict[str, Any]:
-    """The tree of a value that is known to hold no circle; empty where all is set."""
+    """Return the tree of unset fields of an acyclic value. It is empty if all are set."""
     tree: dict[str, Any] = {key: found for key, part in _parts(value) if (found := unset_in(part))}
     if (given := _fields_set(value)) is not None and (names := [name for name in vars(value) if name not in given]):
         tree[""] = names
@@ -24,7 +24,7 @@ def unset_in(value: Any) -> dict[str, Any]:
 
 
 def with_unset(value: Any, tree: object) -> Any:
-    """The value, changed in place. What the tree says of parts that it does not have is passed over."""
+    """Mark fields as unset in place, and return the value. Subtrees without a matching part are ignored."""
     if not tree or not isinstance(tree, dict):
         return value
     found = cast("dict[str, object]", tree)
@@ -63,7 +63,7 @@ def _folded(name: object) -> str:
 
 
 def _fields_set(value: Any) -> set[str] | None:
-    """A model's own set of them, of pydantic 2 or 1; None of anything else."""
+    """Return the mutable set of explicitly set fields of a pydantic 1 or 2 model, or None for other values."""
     name = "__pydantic_fields_set__" if hasattr(type(value), "__pydantic_fields_set__") else "__fields_set__"
     return cast("set[str]", getattr(value, name)) if hasattr(type(value), name) else None
 

@@ -1,1 +1,1 @@
-"""What a node decides about the jobs that it runs."""
+"""A node's decisions about the jobs that it runs."""

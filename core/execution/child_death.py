@@ -1,4 +1,4 @@
-"""What became of the jobs of a child that died, by the state that each had reached in the shared memory."""
+"""The outcomes of a dead worker process's jobs, derived from their states in shared memory."""
 
 from __future__ import annotations
 
@@ -16,24 +16,24 @@ _STOPS: Final = frozenset({-1, -2, -15})
 
 
 class SlotState(IntEnum):
-    """How far a job in a child has come: one byte of shared memory. Written by the child; COLLECTED by the node."""
+    """A job's state in a worker process: one byte of shared memory. The node writes COLLECTED, the child the rest."""
 
     QUEUED = 0
     STARTED = 1
-    COMPLETED = 2  # it simply completed: nothing more is to be said of it
+    COMPLETED = 2  # completed, with nothing else to report
     REPORTED = 3  # its end is sent as a frame
     COLLECTED = 4
-    RETURNED = 5  # it completed, and its result stands in the shared memory
-    PASSED = 6  # it was to be taken back, and the child has passed over it
+    RETURNED = 5  # completed, with its result in shared memory
+    PASSED = 6  # the node recalled it, and the child has skipped it
 
 
 class DeathOutcomes(NamedTuple):
-    """What became of them.
+    """The jobs of a dead worker process, by index.
 
     Attributes:
-        completed: indices that had completed.
-        ended: indices that ran, and how that ended.
-        waiting: indices that never started, in order: to be given to another child.
+        completed: Jobs that had completed.
+        ended: Jobs that were running, and how each ended.
+        waiting: Jobs that never started, in order, for another child to run.
     """
 
     completed: tuple[int, ...]
@@ -42,10 +42,10 @@ class DeathOutcomes(NamedTuple):
 
 
 def may_be_a_stop(status: int | None) -> bool:
-    """Whether a child died as it does when a service manager stops its node by a signal to all processes.
+    """Return True if a child may have died because a service manager signalled all of its node's processes to stop.
 
     Args:
-        status: how the child ended, negative for a signal; None: with the template process, which that signal ends too.
+        status: The exit status, negative for a signal. None if it died with the fork server, which the signal ends too.
     """
     return status is None or status in _STOPS
 
@@ -58,23 +58,23 @@ def fates(
     interrupted: bool = False,
     displaced: bool = False,
 ) -> DeathOutcomes:
-    """Decide what became of the jobs whose ends have not been heard of.
+    """Decide the outcomes of the jobs whose ends were not reported.
 
     Args:
-        states: index to SlotState, as read after the child's death; in order.
-        overran: those for whose overrun the child was killed.
-        cancelled: those for whose cancelling it was killed.
-        interrupted: it was killed by a stop of its node.
-        displaced: it was killed for a job that has ended.
+        states: Each job's SlotState by index, in order, read after the child's death.
+        overran: Jobs whose timeout caused the kill.
+        cancelled: Jobs whose cancellation caused the kill.
+        interrupted: The child was killed because its node stopped.
+        displaced: The child was killed because of a job that has since ended.
     """
     completed = tuple(index for index, state in states.items() if state == SlotState.COMPLETED)
-    # A byte that is no state at all counts as started too: whatever user code wrote there, each job ends.
+    # An invalid byte counts as started, so that each job ends whatever user code wrote there.
     running = [index for index, state in states.items() if state not in (SlotState.QUEUED, SlotState.COMPLETED)]
     own = EndKind.CHILD_DIED if len(running) == 1 else EndKind.NEIGHBOUR_DIED
     if interrupted:
         own = EndKind.INTERRUPTED
     elif overran or cancelled or displaced:
-        own = EndKind.DISPLACED  # however few of them were left
+        own = EndKind.DISPLACED  # even if only one job was left
     ended = tuple(
         (index, EndKind.CANCELLED if index in cancelled else EndKind.TIMED_OUT if index in overran else own)
         for index in running

@@ -1,4 +1,4 @@
-"""Several errors at once, as asyncio.TaskGroup raises them: which of them decides what becomes of the job."""
+"""Exception groups, as asyncio.TaskGroup raises them, and the choice of the error that decides a job's outcome."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 PARTS_MAX: Final = 100
-"""Errors of a group that are looked at."""
+"""The maximum number of a group's errors that are examined."""
 
 
 def parts_of(error: BaseException) -> list[BaseException]:
-    """The errors in a group and in groups within it, in order; the error itself where it is no group."""
+    """Flatten nested exception groups, in order. Any other error yields a list of itself."""
     found: list[BaseException] = []
     for part in _walk(error):
         found.append(part)
@@ -36,15 +36,15 @@ def _walk(error: BaseException) -> Iterator[BaseException]:
 
 
 def only_sleeps(error: BaseException) -> bool:
-    """Whether this is a job's going to sleep, and nothing else; in a task group, too."""
+    """Return True if the error is `Asleep`, or a group of nothing else."""
     return all(isinstance(part, Asleep) for part in parts_of(error))
 
 
 def decisive(error: BaseException, permanent: tuple[type[BaseException], ...]) -> BaseException:
-    """The error that decides: the most serious one, and of wishes to wait the longest.
+    """Return the most serious error of a group; among equals, the one that asks for the longest delay.
 
-    What no further attempt can help goes first, then a time limit, a RetryLater, any other error, and a Snooze last: it
-    counts only where nothing failed.
+    The order is: permanent errors, a timeout, RetryLater, any other error, Snooze. So a Snooze counts only if nothing
+    failed.
     """
     if isinstance(error, permanent):  # the class of the group itself may be named
         return error
@@ -62,7 +62,7 @@ def decisive(error: BaseException, permanent: tuple[type[BaseException], ...]) -
 
 
 def _seconds(after: object) -> float:
-    """To compare wishes; whether one is valid is judged where it is obeyed."""
+    """Return a requested delay for comparison. It is validated where it is applied."""
     seconds = after.total_seconds() if isinstance(after, timedelta) else after
     return seconds if isinstance(seconds, int | float) and not math.isnan(seconds) else 0.0
 

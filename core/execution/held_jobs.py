@@ -1,4 +1,4 @@
-"""The jobs that a pool holds, by their tokens: one object for each hand, one for a job only when it is asked for."""
+"""The jobs that a pool holds, by token. Each assignment is one object, and per-job objects are built on demand."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class _Open:
-    """A hand of many, and a bit for each of its jobs that is still held."""
+    """An assignment of several jobs, with a bit for each job that is still held."""
 
     hand: AssignedRange
     seq: int
     bits: int
 
     def among(self, run: TokenRange) -> int:
-        """The bits of those that are in the run."""
+        """Return the bits of the held jobs within a range."""
         shift, bits = run.token.seq - self.seq, (1 << run.jobs) - 1
         return self.bits & (bits << shift if shift >= 0 else bits >> -shift)
 
 
 def _runs(bits: int) -> Iterator[tuple[int, int]]:
-    """Where the bits are set: from one offset up to another."""
+    """Yield the half-open ranges of set bits."""
     while bits:
         lowest = bits & -bits
         behind = bits + lowest  # the carry runs through the lowest ones
@@ -41,16 +41,16 @@ def _key(token: Token) -> tuple[int, int]:
 
 
 class HeldJobs(Mapping[Token, TakenJob]):
-    """One thread changes it; others may look a job up."""
+    """The held jobs by token. One thread modifies the mapping; others may look up jobs."""
 
     def __init__(self) -> None:
-        """Nothing is held."""
+        """Start empty."""
         self._single: dict[Token, TakenJob] = {}
         self._many: dict[tuple[int, int], list[_Open]] = {}
         self._in_many = 0
 
     def lacks(self, hand: AssignedRange) -> list[AssignedRange]:
-        """Those of these jobs that are not held."""
+        """Return the parts of an assignment that are not held yet."""
         if len(hand.bodies) == 1:
             return [] if hand.job.token in self else [hand]
         run = hand.tokens
@@ -59,7 +59,7 @@ class HeldJobs(Mapping[Token, TakenJob]):
         return [hand]
 
     def add(self, hand: AssignedRange) -> None:
-        """Hold jobs that it lacks."""
+        """Add jobs, which must not be held yet."""
         token, jobs = hand.job.token, len(hand.bodies)
         if jobs == 1:
             self._single[token] = hand.job
@@ -68,7 +68,7 @@ class HeldJobs(Mapping[Token, TakenJob]):
             self._in_many += jobs
 
     def completed(self, run: TokenRange) -> list[Outcome | Completed]:
-        """What the store is to be told of those of a run that are held, and have completed."""
+        """Return the completions to report to the store for the held jobs within a range."""
         if run.jobs == 1 and (job := self._single.get(run.token)) is not None:
             return [Outcome(job.held, OutcomeKind.COMPLETED)]
         found: list[Outcome | Completed] = [
@@ -79,7 +79,7 @@ class HeldJobs(Mapping[Token, TakenJob]):
         return found
 
     def release(self, run: TokenRange) -> TakenJob | None:
-        """Hold these no more. Returns a job that is like them but for id, token and body; None: none was held."""
+        """Remove a range. Return a job that matches its jobs except in id, token and body, or None if none was held."""
         key, like, before = _key(run.token), None, self._in_many
         opens = self._many.get(key, ())
         for one in opens:
@@ -97,18 +97,18 @@ class HeldJobs(Mapping[Token, TakenJob]):
         return like
 
     def pop(self, token: Token) -> TakenJob | None:
-        """Hold one job no more; None: it was not held."""
+        """Remove and return a job, or return None if it was not held."""
         job = self._single.pop(token, None)
         if job is None and (job := self.get(token)) is not None:
             self.release(TokenRange(token))
         return job
 
     def clear(self) -> None:
-        """Hold nothing any more."""
+        """Remove all jobs."""
         self._single, self._many, self._in_many = {}, {}, 0
 
     def body_bytes(self) -> int:
-        """Of all that are held."""
+        """Return the total size of the held jobs' bodies."""
         return sum(len(job.body) for job in self._single.values()) + sum(
             sum(map(len, one.hand.bodies[start:stop]))
             for opens in self._many.values() for one in opens for start, stop in _runs(one.bits))
@@ -120,12 +120,12 @@ class HeldJobs(Mapping[Token, TakenJob]):
         return None
 
     def __contains__(self, token: object) -> bool:
-        """Whether the job is held."""
+        """Return True if the job is held."""
         return token in self._single or (
             bool(self._many) and isinstance(token, Token) and self._open(token) is not None)
 
     def __getitem__(self, token: Token) -> TakenJob:
-        """The job. Raises KeyError."""
+        """Return a held job. Raises KeyError."""
         job = self._single.get(token)
         if job is not None:
             return job
@@ -135,7 +135,7 @@ class HeldJobs(Mapping[Token, TakenJob]):
         return one.hand.at(token.seq - one.seq)
 
     def __iter__(self) -> Iterator[Token]:
-        """All tokens."""
+        """Iterate over the tokens."""
         yield from self._single
         for (epoch, _), opens in self._many.items():
             for one in opens:
@@ -143,5 +143,5 @@ class HeldJobs(Mapping[Token, TakenJob]):
                     yield from TokenRange(Token(epoch, one.seq + start), stop - start).each()
 
     def __len__(self) -> int:
-        """How many jobs."""
+        """Return the number of held jobs."""
         return len(self._single) + self._in_many

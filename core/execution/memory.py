@@ -1,6 +1,6 @@
-"""All that a job has done under a name, in pages: a page is written whole, and what does not fit begins the next one.
+"""A job's durable history: named entries in pages. A page is written whole, and overflow starts the next one.
 
-Beside the steps, under names that no step can have, stand when each was done, and the job's sleeps and waits.
+Besides step results it holds their completion times, sleeps and waits, under names that no step can have.
 """
 
 from __future__ import annotations
@@ -17,31 +17,31 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
 DONE_AT: Final = f"{OURS}at "
-"""Before a step's name: when it was done."""
+"""The prefix, before a step's name, of its completion time."""
 SLEEP: Final = f"{OURS}sleep "
 EVENT: Final = f"{OURS}event "
 CHILD: Final = f"{OURS}run "
-"""Before the name of a sleep, an event or a run: a `Begun`."""
+"""The prefixes of the `Begun` of a sleep, an event or a child."""
 PUSHED: Final = f"{OURS}pushed "
-"""Before the name of a run: its job was in the store."""
+"""The prefix, before a child's name, of the record that it was pushed."""
 FIRST: Final = f"{OURS}first "
 UNDO: Final = f"{OURS}undo "
-"""Before the name of a wait for the first of several, or of a compensation: a `Begun`."""
+"""The prefixes of the `Begun` of a `wait_first` or a compensation."""
 LIVE: Final = f"{OURS}live "
-"""Before the name of a run: the token of the last run of the job that saw the child alive."""
+"""The prefix, before a child's name, of the token of the last execution that saw the child alive."""
 FAILED: Final = f"{OURS}failed "
-"""Before a call's key: its error, as `backends/executors/durable/step_failures.py` has it."""
+"""The prefix, before a call's key, of its error; see `backends/executors/durable/step_failures.py`."""
 TRIES: Final = f"{OURS}tries "
-"""Before a call's key: the attempts of a step so far, and when the next one is due."""
+"""The prefix, before a call's key, of a step's attempts so far and the due time of the next."""
 ORDER: Final = f"{OURS}order "
-"""Before a call's or a timeout's key: its place among the outcomes, and how many calls the job had made by then."""
+"""The prefix, before a call's or timeout's key, of its position among the outcomes and the number of calls by then."""
 DEADLINE: Final = f"{OURS}deadline "
-"""Before a timeout's key: when it fires."""
+"""The prefix, before a timeout's key, of its deadline."""
 DELIVERED: Final = f"{OURS}delivered"
 CALLS: Final = f"{OURS}calls"
 AWAITED: Final = f"{OURS}awaited"
 FORGIVEN: Final = f"{OURS}forgiven"
-"""Counts: outcomes with an order, calls, the most notes of one sleep, and attempts that do not count."""
+"""Counters: ordered outcomes, calls, the most `awaits` entries of one sleep, and attempts that do not count."""
 LAST_WAIT: Final = f"{OURS}last wait"
 """The name of the wait from which the attempts count."""
 _KINDS: Final = {SLEEP: "sleep", EVENT: "event", CHILD: "run", FIRST: "first", UNDO: "undo"}
@@ -51,11 +51,11 @@ _SMALL_BYTES: Final = 1 << 10
 
 
 class Begun(NamedTuple):
-    """What was decided when a job first came to a sleep, an event or a run.
+    """The values that are fixed when a job first reaches a sleep, an event or a child.
 
     Attributes:
-        until_ms: None: without a deadline.
-        child: the id of what it runs.
+        until_ms: The deadline, or None.
+        child: The id of the child job or workflow.
     """
 
     since_ms: int
@@ -63,20 +63,20 @@ class Begun(NamedTuple):
     child: str = ""
 
     def pack(self) -> bytes:
-        """As it is remembered."""
+        """Encode the record for storage."""
         return encode(list(self))
 
 
 class StepRecord(NamedTuple):
-    """A line of what a job did.
+    """One item of a job's durable history.
 
     Attributes:
         what: step, sleep, event, run, first (`wait_first`) or undo (a compensation).
-        begun: of a step only when it was done; 0 where the version that did it kept no time.
-        done: a step, run or first has its result.
-        attempts: the failed attempts of a step that has its own; `begun.until_ms` is when the next one is due.
-        error: the class name and text of a failure that the job has caught.
-        winner: the key that came first; None: the deadline; empty: it is stored with a large result.
+        begun: For a step, only its completion time, which is 0 if an older version stored none.
+        done: A step, run or first has its result.
+        attempts: The failed attempts of a step with its own retries. The next one is due at `begun.until_ms`.
+        error: The class name and message of a failure that the job caught.
+        winner: The key that came first; None for the deadline; empty if it is stored with a large result.
     """
 
     what: str
@@ -89,7 +89,7 @@ class StepRecord(NamedTuple):
 
 
 def begun_of(data: bytes) -> Begun:
-    """From bytes. Raises CodecError."""
+    """Decode a `Begun`. Raises CodecError."""
     found: Any = decode(data)
     match found:
         case [int(since_ms), int() | None as until_ms, str(child), *_]:
@@ -114,7 +114,7 @@ def numbers_of(data: bytes | None) -> tuple[int, int]:
 
 
 def read_pages(page_of: Callable[[int], bytes | None]) -> list[dict[str, bytes]]:
-    """All pages, one at least. Raises CodecError, and as `page_of`."""
+    """Read all pages, and return at least one. Raises CodecError and the errors of `page_of`."""
     pages: list[dict[str, bytes]] = []
     while (data := page_of(len(pages))) is not None:
         pages.append(steps_of(data))
@@ -122,12 +122,12 @@ def read_pages(page_of: Callable[[int], bytes | None]) -> list[dict[str, bytes]]
 
 
 def whole(pages: Sequence[Mapping[str, bytes]]) -> dict[str, bytes]:
-    """What they say together: the later one counts."""
+    """Merge pages. Later entries override earlier ones."""
     return {name: data for page in pages for name, data in page.items()}
 
 
 def has_only_slept(names: Sequence[str], since: str) -> bool:
-    """Return True if, of these entries in their order, none behind that one is a step, an event or a child."""
+    """Return True if the entry `since` exists, and no later entry is a step, an event or a child."""
     return since in names and all(name.startswith(OURS) and not name.startswith((EVENT, CHILD, FIRST, FAILED, TRIES))
                                   for name in names[names.index(since) + 1 :])
 
@@ -168,7 +168,7 @@ def _fits(page: Mapping[str, bytes]) -> bool:
 
 
 def deeds(memory: Mapping[str, bytes]) -> list[StepRecord]:
-    """What a job did, in the order in which it came to it. Raises CodecError."""
+    """Return a job's steps and waits in the order in which it reached them. Raises CodecError."""
     found: list[StepRecord] = []
     attempts = {_name_in(name, TRIES): numbers_of(data)[0] for name, data in memory.items()
                 if data and name.startswith(TRIES)}

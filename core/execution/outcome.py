@@ -1,11 +1,11 @@
-"""What becomes of a job whose run ended: the executor's view of the end turned into the store's outcome.
+"""Translation of an execution's end, as the executor saw it, into an outcome for the store.
 
-An attempt is charged for what the job itself did (an exception, a timeout, the death of a child that ran nothing else),
-a loss for what ended it from outside. A run that its node cut off because it stops costs nothing, however often: that
-tells nothing against the job. Its error (`Interrupted`) stays in the job's history.
+A job is charged an attempt for its own failures: an exception, a timeout, or the death of a child that ran nothing
+else. It is charged a loss for outside causes. An interruption by its node's shutdown is always free, since the job is
+not at fault; the error `Interrupted` stays in its history.
 
-An at_most_once job whose handle() has begun is never asked for again: what would be a retry or a snooze fails for good,
-and the error says so; what becomes of a loss the store decides.
+An at_most_once job never runs again once its handle() has started. A retry or snooze fails it permanently, and the
+error says so. The store decides the effect of a loss.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ from callboard.core.records import Backoff, ErrorRecord, Held, Outcome, OutcomeK
 from callboard.core.storage.key_fingerprints import needed
 
 UNKNOWN_JOB_DELAY_S: Final = 5.0
-"""A job that must run alone, and that this node does not know or can't open, waits this long for its next node.
+"""The delay before reassigning an isolated job that this node does not define or can't decrypt.
 
-All others are put on a shelf: see `core/leader/unroutable.py`.
+Other such jobs become unroutable: see `core/leader/unroutable.py`.
 """
 
 _BACKOFF: Final = Backoff(60.0)
 
 
 class QueueDefaults(NamedTuple):
-    """What holds where neither the push nor the job's class says anything."""
+    """The settings that apply if neither the push nor the job's definition gives a value."""
 
     max_attempts: int = 3
     timeout_s: float = 300.0
@@ -63,14 +63,14 @@ _MADE_ROOM: Final = encode_error(ErrorRecord("Snooze", "it ended early, as its n
 
 
 def outcome_of(end: RunEnd, held: Held, job: TakenJob, defaults: QueueDefaults, draw: float) -> Outcome:
-    """The outcome to report for one run's end.
+    """Return the outcome to report for the end of an execution.
 
     Args:
-        end: from the executor.
-        held: the row's name, for the store.
-        job: as it was taken.
-        defaults: of the job's queue on this node; the job's own numbers go first.
-        draw: a random number in [0, 1) for the backoff's jitter.
+        end: The executor's report.
+        held: The job's identity in the store.
+        job: The job as it was fetched.
+        defaults: This node's settings for the job's queue. The job's own options override them.
+        draw: A random number in [0, 1) for the backoff's jitter.
     """
     unfit = end.result if end.kind is EndKind.RAISED else None
     if end.kind is EndKind.UNKNOWN_JOB or unfit is not None:
@@ -80,8 +80,8 @@ def outcome_of(end: RunEnd, held: Held, job: TakenJob, defaults: QueueDefaults, 
         return Outcome(held, uncharged, result=end.result)
     if not (job.at_most_once and job.step is Step.HANDLE):
         if end.kind is EndKind.DISPLACED:
-            return Outcome(held, OutcomeKind.SNOOZED)  # it had begun, so it is not as if it had never started
-        if end.kind is EndKind.INTERRUPTED:  # the same, but it keeps its place in the queue
+            return Outcome(held, OutcomeKind.SNOOZED)  # it had started, so it can't just be released
+        if end.kind is EndKind.INTERRUPTED:  # also free, but it keeps its position in the queue
             return Outcome(held, OutcomeKind.HANDED_BACK, error=encode_error(_error(end)))
     if end.kind in _OWN_DOING:
         hook = job.step is Step.FAILED_HOOK and end.kind is not EndKind.ASLEEP
@@ -89,13 +89,13 @@ def outcome_of(end: RunEnd, held: Held, job: TakenJob, defaults: QueueDefaults, 
     error = _error(end)
     if end.kind is EndKind.INTERRUPTED:
         error = error._replace(message=f"{error.message}, and it is at_most_once: it never starts twice")
-    return Outcome(held, OutcomeKind.LOST, error=encode_error(error))  # by what it did not do itself
+    return Outcome(held, OutcomeKind.LOST, error=encode_error(error))  # not the job's own fault
 
 
 def while_stopping(outcome: Outcome) -> Outcome:
-    """The outcome on a node that is stopping: a job that asked to run again at once has made room for the stop.
+    """Adjust an outcome on a stopping node, where `Snooze(0)` means that the job yielded to the shutdown.
 
-    So it keeps its place in the queue, as if it had been cut off.
+    Such a job keeps its position in the queue, as if it had been interrupted.
     """
     if outcome.kind is not OutcomeKind.SNOOZED or outcome.delay_s > 0:
         return outcome
@@ -103,24 +103,24 @@ def while_stopping(outcome: Outcome) -> Outcome:
 
 
 def with_pause(outcome: Outcome, end: RunEnd, job: TakenJob) -> Outcome:
-    """A job with keys that asks to run again at once makes a short pause, in which others can have its keys."""
+    """Apply a minimum delay to the snooze of a job with limit keys, so that other jobs can get those keys."""
     if job.gated and outcome.kind is OutcomeKind.SNOOZED and end.kind is EndKind.RAISED:
         return outcome._replace(delay_s=max(outcome.delay_s, PAUSE_MIN_S))
     return outcome
 
 
 def not_let_in(job: TakenJob) -> Outcome:
-    """The outcome of a job that has no leave to start: uncharged, it waits until the leader lets it in anew."""
+    """Return the outcome of a job without a start permit: it waits, uncharged, to be admitted again."""
     return Outcome(job.held, OutcomeKind.PUT_OFF if job.at_most_once else OutcomeKind.SNOOZED, AGAIN_S)
 
 
 def not_opened(held: Held, job: TakenJob) -> Outcome:
-    """The outcome of a job whose data this node can't open: it waits, uncharged, for one that can."""
+    """Return the outcome of a job that this node can't decrypt: it waits, uncharged, for a node that can."""
     return _not_known(held, job, needed(job.body))
 
 
 def _not_known(held: Held, job: TakenJob, mark: str = "") -> Outcome:
-    if isolated(job.losses):  # at_most_once: it is its failed(), for its handle() ends with the first loss
+    if isolated(job.losses):  # if at_most_once, this is failed(): the first loss ends handle()
         return Outcome(held, OutcomeKind.SNOOZED, UNKNOWN_JOB_DELAY_S)
     return Outcome(held, OutcomeKind.NOT_KNOWN, shelf=shelf_line(job.queue, job.name, mark))
 
@@ -146,11 +146,11 @@ def _attempt(end: RunEnd, held: Held, job: TakenJob, defaults: QueueDefaults, dr
 
 
 def _failed_hook(end: RunEnd, held: Held, job: TakenJob) -> Outcome:
-    """failed() itself failed: it had its run, and what the job failed of stays the reason on the failed list."""
+    """Return the outcome of a failure in failed(). It is not retried, and the job keeps its original error."""
     hook = _error(end)
     try:
         reason = decode_error(job.error) if job.error is not None else ErrorRecord(hook.kind, "the job failed")
-    except CodecError:  # whatever a hostile row held, the job still ends on the failed list
+    except CodecError:  # the job must end as failed even if its row is corrupt
         reason = ErrorRecord(hook.kind, "the job failed; its error can't be read")
     note = f"its failed() ended with {hook.kind}: {hook.message}"[:500]
     message = f"{reason.message[:1_400]}; {note}"
@@ -158,7 +158,7 @@ def _failed_hook(end: RunEnd, held: Held, job: TakenJob) -> Outcome:
 
 
 def _once(end: RunEnd) -> ErrorRecord:
-    """The error of a run that would come again, of a job that never starts twice."""
+    """Return the error of an at_most_once job, mentioning any request to run again."""
     error = _error(end)
     if end.snooze_s is not None:
         wish = f"it asked to be run again in {_bounded_s(end.snooze_s):g} s"
@@ -174,5 +174,5 @@ def _error(end: RunEnd) -> ErrorRecord:
 
 
 def _bounded_s(wish_s: float) -> float:
-    """A job's own wish comes from user code: 0 to ten years, and 0 for what is no number."""
+    """Clamp a delay from user code to between 0 and ten years. NaN becomes 0."""
     return 0.0 if math.isnan(wish_s) else min(max(wish_s, 0.0), DELAY_MAX_S)

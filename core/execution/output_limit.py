@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class OutputLimit(Generic[T]):
-    """Passes `per_s` lines each second, and holds the newest `per_s` of the rest until the second is over.
+    """A limiter that passes `per_s` lines each second, and holds the newest `per_s` others until the second ends.
 
     Held lines count against the next second, so a steady flood passes no more than `per_s` a second.
     """
@@ -29,7 +29,7 @@ class OutputLimit(Generic[T]):
 
     @property
     def pending(self) -> bool:
-        """Whether there are held lines, or dropped ones to report."""
+        """True if there are held lines, or dropped ones to report."""
         return self._over > 0
 
     def admit(self, lines: Sequence[T]) -> Sequence[T]:

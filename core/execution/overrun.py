@@ -1,4 +1,4 @@
-"""When a running job has had its time: first TimeLimitExceeded is raised in it, then it is stopped hard."""
+"""Job timeouts: first TimeLimitExceeded is raised in the job (soft), then it is stopped by force (hard)."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A job that runs in a child now.
+    """A job that is running in a worker process.
 
     Attributes:
-        index: the child's number of it.
-        started_s: instant of CLOCK_BOOTTIME.
-        timeout_s: its time limit.
+        index: Its number within that process.
+        started_s: Its start, in seconds of CLOCK_BOOTTIME.
+        timeout_s: Its time limit.
     """
 
     index: int
@@ -25,12 +25,12 @@ class Run:
 
 
 class Overruns(NamedTuple):
-    """What is due.
+    """The timeouts that are due.
 
     Attributes:
-        soft: indices to raise TimeLimitExceeded in.
-        hard: indices whose grace has passed too.
-        next_s: the instant to look again; None: nothing runs.
+        soft: The indices of jobs in which to raise TimeLimitExceeded.
+        hard: The indices of jobs whose grace period has also passed.
+        next_s: The time of the next check, or None if none is needed.
     """
 
     soft: tuple[int, ...]
@@ -39,13 +39,13 @@ class Overruns(NamedTuple):
 
 
 def overruns(runs: Iterable[Run], warned: Mapping[int, float], now_s: float, grace_s: float) -> Overruns:
-    """Decide for the runs of one child.
+    """Return the timeouts that are due in one worker process.
 
     Args:
-        runs: what runs.
-        warned: index to the instant at which the soft limit was given to it.
-        now_s: the instant now.
-        grace_s: how long a run may go on after the soft limit; 0: it is stopped hard at once.
+        runs: The running jobs.
+        warned: The time of each soft timeout so far, by index.
+        now_s: The current time.
+        grace_s: The time between the soft and the hard timeout. With 0 there is no soft one.
     """
     soft: list[int] = []
     hard: list[int] = []

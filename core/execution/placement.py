@@ -1,12 +1,13 @@
-"""Which child gets which waiting job.
+"""Placement of waiting jobs on worker processes.
 
-Jobs go in order. Each goes to a free slot, else to the child where one is expected to be free first, if that is within
-about 20 ms; so a batch never starves behind a long job. A careful job goes to a free slot, and nothing waits behind it
-in that child. A job that lost a node or a neighbour before goes to an empty child and has it for itself.
-Where the first job of the line finds no place the others wait too: what holds it back (no child has room) holds them
-back as well, and a job that waits for an empty child would otherwise wait for ever.
+Jobs are placed in order. Each goes to a free slot, or else to the child that is expected to have one first, if that is
+within about 20 ms. So a batch never starves behind a long job. A `careful` job needs a free slot, and nothing queues
+behind it in that child. A job that previously lost a node or a neighbour gets an empty child to itself.
 
-Jobs that are alike are shared out by counts, and each child gets its share in one piece: so their ends come as runs.
+If the first job can't be placed, the others wait too. Either no child has capacity for them, or they would starve a job
+that needs an empty child.
+
+Similar jobs are divided by count, and each child gets a contiguous share, so their completions arrive as ranges.
 """
 
 from __future__ import annotations
@@ -22,13 +23,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
 UNKNOWN: Final = float("inf")
-"""Expected seconds of a job whose name never ran here."""
+"""The expected duration of a job type that has never run here."""
 
 _FREE: Final = -1.0
 
 
 class Need(IntEnum):
-    """What a job needs of its child."""
+    """A job's requirement on its worker process."""
 
     ROOM = 0  # it may wait behind others
     SLOT = 1  # it starts at once, and nothing waits behind it
@@ -36,12 +37,12 @@ class Need(IntEnum):
 
 
 class ChildLoad(NamedTuple):
-    """A child that takes jobs.
+    """The load of a worker process that accepts jobs.
 
     Attributes:
-        slots: jobs that it runs side by side.
-        held: jobs that it has, running and waiting.
-        work_s: expected seconds of all of them together.
+        slots: The number of jobs that it runs concurrently.
+        held: The number of its jobs, running or waiting.
+        work_s: Their total expected duration.
     """
 
     slots: int
@@ -52,13 +53,13 @@ class ChildLoad(NamedTuple):
 def place(
     line: Iterable[tuple[float, Need, int]], children: Sequence[ChildLoad], ahead_max_s: float = AHEAD_MAX_S,
 ) -> list[tuple[int, int]]:
-    """Who gets the first jobs of the line, in its order: a child's position, and so many of a group. The rest waits.
+    """Place the first waiting jobs, and return (child index, job count) pairs in job order. The rest keep waiting.
 
     Args:
-        line: groups of jobs: the seconds that each is expected to take (UNKNOWN where its name never ran here),
-            what that needs of its child, and how many they are: several need no more than room.
-        children: those that take jobs now; a child that a job has for itself is not among them.
-        ahead_max_s: how long a job may be expected to wait in a child without a free slot.
+        line: Groups of jobs, as (expected seconds per job or UNKNOWN, requirement, count). A group of several jobs
+            always has `Need.ROOM`.
+        children: The children that accept jobs now, excluding those reserved for one job.
+        ahead_max_s: The longest expected wait allowed in a child without a free slot.
     """
     loads = _Loads(children, ahead_max_s)
     placed: list[tuple[int, int]] = []
@@ -81,7 +82,7 @@ def place(
 
 
 class _Loads:
-    """The children, by who is to get the next job."""
+    """A heap of children, with the one that gets the next job on top."""
 
     def __init__(self, children: Sequence[ChildLoad], ahead_max_s: float) -> None:
         self._children = children
@@ -91,7 +92,7 @@ class _Loads:
         heapq.heapify(self._heap)
 
     def give_child(self) -> tuple[int, int] | None:
-        """An empty one, which gets nothing more."""
+        """Reserve an empty child for one job, or return None if there is none."""
         empty = next((entry for entry in self._heap if entry[1] == 0), None)
         if empty is None:
             return None
@@ -100,7 +101,7 @@ class _Loads:
         return empty[2], 1
 
     def give(self, expected_s: float, need: Need, most: int) -> tuple[int, int] | None:
-        """The next one, and how many of these jobs it gets; None: none has room."""
+        """Give up to `most` jobs to the next child. Return its index and the count, or None if all are full."""
         heap = self._heap
         while heap and heap[0][1] >= HELD_MAX:
             heapq.heappop(heap)
@@ -116,14 +117,14 @@ class _Loads:
         return position, jobs
 
     def _fit(self, slots: int, held: int, work_s: float, expected_s: float, most: int) -> int:
-        """How many may wait in a child, where one may."""
+        """Return the number of jobs that may queue in a child that has capacity for at least one."""
         return bisect_right(range(most), self._ahead_max_s, 1,
                             key=lambda before: _key(slots, held + before, work_s + before * expected_s))
 
 
 def _key(slots: int, held: int, work_s: float) -> float:
-    """What children are ordered by: those with a free slot first, then by the seconds until one is free for one more.
+    """Return a child's sort key: lowest with a free slot, else the expected seconds until a new job could start.
 
-    The first of several slots is free after a part of its job's time only.
+    With several slots, the first one becomes free after only a fraction of a job's duration.
     """
     return _FREE if held < slots else work_s / held * (held - slots + 1) / slots

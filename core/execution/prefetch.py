@@ -1,7 +1,7 @@
-"""How much work may wait ahead of slots, by what jobs of each name took so far.
+"""Prefetch sizing, from the measured duration of each job type.
 
-In a child it is about 20 ms. In the pool it is at least that, and as much as the store takes to send the next job: a
-slot that had to wait for it would stand idle after each job.
+A worker process buffers about 20 ms of work. A pool buffers at least that, and enough to cover the time that the store
+takes to send the next job. Otherwise a slot would idle after each job.
 """
 
 from __future__ import annotations
@@ -15,23 +15,23 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 AHEAD_MAX_S: Final = 0.020
-"""Expected work that may wait in a child before one more job is put behind it, in seconds."""
+"""The most expected work, in seconds, behind which another job may queue in a child."""
 SUPPLY_MAX_S: Final = 1.0
-"""Limit of what waits in a pool, in seconds of work: a more urgent job comes behind it."""
+"""The most work that a pool prefetches, in seconds. A more urgent job has to wait behind it."""
 HELD_MAX: Final = 2_000
-"""Limit of jobs in one child, running and waiting."""
+"""The maximum number of jobs in one child, running or waiting."""
 PREFETCH_MAX: Final = 2_000
-"""Limit of jobs of one pool that wait in its children: what a node's death would charge a loss for in vain."""
+"""The maximum number of jobs waiting in a pool's children. A node's death would needlessly charge each a loss."""
 OVERHEAD_S: Final = 0.000_010
-"""The least that a job costs its child, in seconds: it bounds how many no-op jobs wait."""
+"""The minimum cost of a job, in seconds. It bounds the number of prefetched no-op jobs."""
 TAKE_MAX_BYTES: Final = 8 << 20
-"""Arguments that one act of a store hands out, in bytes, and that wait in a pool beyond its slots' jobs."""
+"""The maximum size of the arguments that one store operation assigns, and that a pool prefetches."""
 NAMES_MAX: Final = 4_000
-"""Limit of names with an average of their own: as many as an app may register."""
+"""The maximum number of job types with their own average: as many as an app may register."""
 
-_RISE: Final = 0.5  # a name that turned slow is believed at once,
-_FALL: Final = 0.1  # one that turned fast only after some tens of runs
-_KEPT: Final = 0.98  # of the supply at each arrival: it falls by half within 35 of them
+_RISE: Final = 0.5  # the average follows a slowdown at once
+_FALL: Final = 0.1  # and a speedup only after tens of executions
+_KEPT: Final = 0.98  # the supply's decay per arrival: it halves within 35
 
 
 @dataclass(slots=True)
@@ -41,27 +41,27 @@ class Average:
     value: float
 
     def add(self, mean: float, count: int) -> None:
-        """Take in `count` values with this mean."""
+        """Record `count` values with this mean."""
         share = _RISE if mean > self.value else _FALL
         weight = 1.0 - (1.0 - share) ** min(count, 100)
         self.value += weight * (mean - self.value)
 
 
 class Handful:
-    """How much one act of a store may still hand out. What exceeds the limit is the last: so a large job gets through.
+    """The byte budget of one store operation. The job that exceeds it is included, so a large job gets through.
 
     Attributes:
-        left_bytes: 0 or less: nothing more.
+        left_bytes: The remaining budget, which is exhausted at 0 or less.
     """
 
     __slots__ = ("left_bytes",)
 
     def __init__(self) -> None:
-        """Nothing was handed out yet."""
+        """Start with the full budget."""
         self.left_bytes = TAKE_MAX_BYTES
 
     def first(self, rows: Iterable[T], size: Callable[[T], int]) -> list[T]:
-        """Those of the first rows that may be handed out; no more are read than these."""
+        """Return the leading rows that the budget allows, without reading any further."""
         found: list[T] = []
         if self.left_bytes <= 0:
             return found
@@ -74,21 +74,21 @@ class Handful:
 
 
 class Expectations:
-    """What a pool's jobs are expected to take, by name and for the mix of all."""
+    """The expected durations of a pool's jobs, by name and overall."""
 
     def __init__(self) -> None:
-        """Begin without knowledge: nothing waits behind a job of an unknown name."""
+        """Start without measurements. Nothing queues behind a job of an unknown name."""
         self._by_name: dict[str, Average] = {}
         self._mix: Average | None = None
         self._body_bytes = Average(0.0)
 
     def weigh(self, count: int, body_bytes: int) -> None:
-        """So many jobs came, with arguments of so many bytes together."""
+        """Record the arrival of `count` jobs with this total size of arguments."""
         if count:
             self._body_bytes.add(body_bytes / count, count)
 
     def add(self, name: str, count: int, total_s: float) -> None:
-        """`count` runs of that name took `total_s` seconds together."""
+        """Record that `count` executions of a job type took `total_s` seconds in all."""
         if count < 1 or not 0.0 <= total_s < float("inf"):
             return
         mean_s = max(total_s / count, OVERHEAD_S)
@@ -103,18 +103,18 @@ class Expectations:
             self._mix.add(mean_s, count)
 
     def of(self, name: str) -> float | None:
-        """Seconds that a job of this name is expected to take; None: unknown."""
+        """Return a job type's expected duration in seconds, or None if it is unknown."""
         average = self._by_name.get(name)
         return None if average is None else average.value
 
     def pause_s(self, slots: int) -> float | None:
-        """Seconds between two ends while so many slots work, by the mix that ran lately; None: unknown."""
+        """Return the expected seconds between completions with this many busy slots, or None if unknown."""
         return None if self._mix is None or slots < 1 else self._mix.value / slots
 
     def room(self, children: int, slots: int, ahead_s: float = AHEAD_MAX_S) -> int:
-        """How many jobs the pool may hold beyond its slots, by the mix that it ran lately: `ahead_s` for each slot.
+        """Return the number of jobs to prefetch: `ahead_s` of work for each slot, by recent durations.
 
-        With large arguments it is less: they wait in the node's memory.
+        Large arguments lower it, since they wait in the node's memory.
         """
         if self._mix is None or children < 1:
             return 0
@@ -124,17 +124,17 @@ class Expectations:
 
 
 class Supply:
-    """How much work a pool asks for ahead, so that its slots need not wait for the store.
+    """A controller for the work that a pool prefetches, so that its slots need not wait for the store.
 
-    What slots stood idle between two arrivals is added, as long as the store gives all that was asked for: only then
-    had it more. It shrinks slowly, so it comes to rest where slots hardly ever wait.
+    Idle slot time between two arrivals is added, but only while the store delivers all that was requested: otherwise it
+    had no more. The amount decays slowly, so it settles where slots hardly ever wait.
 
     Attributes:
-        ahead_s: seconds of work for each slot.
+        ahead_s: Seconds of work for each slot.
     """
 
     def __init__(self) -> None:
-        """Begin with the least."""
+        """Start at the minimum."""
         self.ahead_s = AHEAD_MAX_S
         self._idle_s = 0.0
         self._free = 0.0
@@ -143,29 +143,29 @@ class Supply:
         self._ended: int | None = None
 
     def see(self, busy: int, slots: int, now_s: float) -> None:
-        """So many jobs are in the pool now, running or waiting."""
+        """Record that the pool now has `busy` jobs, running or waiting."""
         self._idle_s += self._free * (now_s - self._seen_s)
         self._free = max(0.0, 1.0 - busy / slots) if slots > 0 else 0.0
         self._seen_s = now_s
 
     def arrived(self, *, full: bool) -> None:
-        """Jobs came, behind a `see` of before; `full`: the pool has all that it asked for."""
+        """Record an arrival of jobs, after a call of `see`. `full` means that the pool got all that it requested."""
         if full and self._wanting:
             self.ahead_s = min(max(self.ahead_s * _KEPT + self._idle_s, AHEAD_MAX_S), SUPPLY_MAX_S)
         self._wanting = full
         self._idle_s = 0.0
 
     def stuck(self, ended: int, busy: int, slots: int, most: int) -> bool:
-        """Whether jobs wait too long in the pool: other nodes may have slots for them. Then no more are asked for.
+        """Return True, and stop prefetching, if jobs wait too long in this pool. Other nodes may have free slots.
 
-        They do if none has ended since this was asked before, and if they are more than twice what the pool would ask
-        for at most: they came while its jobs were quicker.
+        That is so if no job has ended since the last call, or if the pool holds more than twice what it would now
+        request, because they arrived while its jobs were faster.
 
         Args:
-            ended: how many have ended so far.
-            busy: how many are in the pool, running or waiting.
-            slots: how many run side by side.
-            most: the pool's capacity with SUPPLY_MAX_S of work ahead, by what its jobs took lately.
+            ended: The number of jobs that have ended so far.
+            busy: The number of jobs in the pool, running or waiting.
+            slots: The number of slots.
+            most: The pool's capacity with SUPPLY_MAX_S of prefetched work, by recent durations.
         """
         waiting = busy > slots
         stuck = waiting and (ended == self._ended or busy > 2 * most)

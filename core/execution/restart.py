@@ -6,20 +6,20 @@ from typing import NamedTuple
 
 
 class Intensity(NamedTuple):
-    """At most `max_restarts` within any `window_s` seconds; one more is too many."""
+    """A limit of `max_restarts` within any `window_s` seconds."""
 
     max_restarts: int = 5
     window_s: float = 10.0
 
 
 class Restarts(NamedTuple):
-    """When the last restarts of one part were, on the boot clock; never more than max_restarts of them."""
+    """The times of one part's latest restarts on the boot clock, at most `max_restarts` of them."""
 
     at_s: tuple[float, ...] = ()
 
 
 def restart(restarts: Restarts, intensity: Intensity, now_s: float) -> tuple[Restarts, bool]:
-    """A part died at now_s: may it be restarted?
+    """Decide whether a part that died at `now_s` may be restarted.
 
     Returns:
         The history to keep, and True to restart it or False to give up. A restart that is refused is not counted.

@@ -1,11 +1,11 @@
-"""What a job returned, as the bytes that stores keep: the value, where it is, or why there is none.
+"""The stored encoding of a job's result: the value, a reference to it, or the reason why it was lost.
 
 | msgpack of | |
 |---|---|
 | `[0, value]` | plain data |
 | `[0, value, zones]` | with the time zones of its datetimes, unless all are in UTC |
-| `[0, value, zones, type, job, unset]` | what is no plain data, as such: see `Packed` |
-| `[1, kind, message]` | the job completed, and its result could not be kept |
+| `[0, value, zones, type, job, unset]` | a typed value, converted to plain data: see `Packed` |
+| `[1, kind, message]` | the job completed, and its result could not be stored |
 | `[2, name, size, digest, in a file]` | it is large: see `Reference` |
 """
 
@@ -21,9 +21,9 @@ from callboard.core.error_record import error_record
 from callboard.core.errors import CodecError, QueueError, ResultLost, Unserialisable
 
 RESULT_MAX_BYTES: Final = 64 << 10
-"""Limit of an encoded result that travels with its job; a larger one is kept beside it."""
+"""The maximum size of an encoded result that is stored with its job. Larger ones are stored separately."""
 LARGE_MAX_BYTES: Final = 64 << 20
-"""Limit of one that is kept beside its job in the store."""
+"""The maximum size of a large result in the store."""
 
 _VALUE: Final = 0
 _LOST: Final = 1
@@ -35,12 +35,12 @@ _JOB: Final = "what the job returned"
 
 
 class Packed(NamedTuple):
-    """A result as plain data, and what it takes to make the same value of it again.
+    """A result as plain data, with the metadata that restores its type.
 
     Attributes:
-        label: the name of its type; empty where it was plain data.
-        job: the name of the job by whose annotation it was packed; empty of a step.
-        unset: see `core/definitions/unset.py`.
+        label: The name of its type; empty for plain data.
+        job: The name of the job whose annotation encoded it; empty for a step.
+        unset: Its unset fields; see `core/definitions/unset.py`.
     """
 
     value: Any
@@ -50,11 +50,11 @@ class Packed(NamedTuple):
 
 
 class Reference(NamedTuple):
-    """Stands for a large result; see `core/kv/large_results.py`.
+    """A reference to a large result; see `core/kv/large_results.py`.
 
     Attributes:
-        name: of its notes, or of its file.
-        digest: SHA-256 of it.
+        name: The name of its key-value entries or its file.
+        digest: The result's SHA-256.
     """
 
     name: str
@@ -63,17 +63,17 @@ class Reference(NamedTuple):
     in_file: bool
 
     def pack(self) -> bytes:
-        """As it is kept in the result's place."""
+        """Encode the reference, to be stored instead of the result."""
         return encode([_ELSEWHERE, *self])
 
 
 def is_name(name: object) -> bool:
-    """Whether a large result may be named so."""
+    """Return True if this is a valid name for a large result."""
     return isinstance(name, str) and len(name) == _NAME_DIGITS and not name.strip("0123456789abcdef")
 
 
 def reference_in(data: bytes) -> Reference | None:
-    """Where the result is; None: these bytes are all of it. Raises CodecError."""
+    """Decode a reference, or return None if the bytes are the result itself. Raises CodecError."""
     if data[1:2] != b"\x02":
         return None
     match decode(data):
@@ -85,24 +85,24 @@ def reference_in(data: bytes) -> Reference | None:
 
 
 def encode_result(value: object, what: str = _JOB, max_bytes: int = RESULT_MAX_BYTES, *, exact: bool = False) -> bytes:
-    """The bytes of plain data.
+    """Encode plain data as a result.
 
     Args:
-        value: that.
-        what: how an error names it.
-        max_bytes: their limit.
-        exact: refuse what would come back as another type, such as a tuple.
+        value: The data.
+        what: Its description in error messages.
+        max_bytes: The maximum encoded size.
+        exact: Reject values that would be decoded as another type, such as tuples.
 
     Raises:
-        Unserialisable: Raised when it is no plain data, or could not be read back: a dict whose keys are no strings.
-        PayloadTooLarge: Raised when the bytes exceed the limit.
+        Unserialisable: The value is not plain data, or could not be decoded, like a dict with non-string keys.
+        PayloadTooLarge: The encoding exceeds the limit.
     """
     packer = ZonedPacker(exact=exact) if exact or isinstance(value, (dict, list, tuple, datetime)) else None
     data = encode([_VALUE, value], max_bytes=max_bytes, what=what, packer=packer)
     if packer is not None and any(packer.zones):
         zones = packer.zones.copy()
         data = encode([_VALUE, value, zones], max_bytes=max_bytes, what=what, packer=packer)
-    if isinstance(value, (dict, list, tuple)):  # other values always come back
+    if isinstance(value, (dict, list, tuple)):  # other values can always be decoded
         try:
             _decode(data)
         except CodecError as error:
@@ -112,22 +112,22 @@ def encode_result(value: object, what: str = _JOB, max_bytes: int = RESULT_MAX_B
 
 
 def encode_returned(value: object, annotation: Any, job: str = "", what: str = _JOB) -> bytes:
-    """The bytes of what a function returned, of any size.
+    """Encode a function's return value, of any size.
 
     Args:
-        value: that.
-        annotation: of the function's result; None where it names nothing but plain data.
-        job: its name, if the function is a job.
-        what: how an error names the value.
+        value: The return value.
+        annotation: The return annotation, or None if it names only plain data.
+        job: The job's name, if the function is a job.
+        what: The value's description in error messages.
 
     Raises:
-        Unserialisable: Raised when it is no plain data, and would not arrive as it is by the annotation.
+        Unserialisable: The value is not plain data, and the annotation would not restore it.
     """
     if annotation is None:
         return encode_result(value, what, _NO_LIMIT)
     with suppress(Unserialisable):
         return encode_result(value, what, _NO_LIMIT, exact=True)
-    from callboard.core.definitions.typed_values import to_plain  # noqa: PLC0415 - for such values alone
+    from callboard.core.definitions.typed_values import to_plain  # noqa: PLC0415 - imported lazily
 
     try:
         plain, label, unset = to_plain(value, annotation)
@@ -148,21 +148,21 @@ def encode_typed(plain: object, label: str, what: str, *more: object) -> bytes:
 
 
 def lost_result(error: BaseException) -> bytes:
-    """The bytes that say why there is no result."""
+    """Encode the reason why a result could not be stored."""
     try:
         text = error.message if isinstance(error, QueueError) else str(error)
-    except Exception as failure:  # noqa: BLE001 - of user code: its __str__ may raise anything
+    except Exception as failure:  # noqa: BLE001 - a user's __str__ may raise anything
         text = f"<its __str__ raised {type(failure).__name__}>"
     record = error_record(type(error).__name__, text)
     return encode([_LOST, record.kind, record.message], max_bytes=_MARKER_MAX_BYTES, what="a lost result")
 
 
 def packed_in(data: bytes) -> Packed:
-    """What these bytes, of any size, say of a result.
+    """Decode a result of any size.
 
     Raises:
-        ResultLost: Raised when it could not be kept; says why.
-        CodecError: Raised when the bytes are no result of ours, or a reference to one.
+        ResultLost: The result could not be stored. The message says why.
+        CodecError: The bytes are malformed, or are only a reference.
     """
     found = _decode(data)
     match found:
@@ -188,12 +188,12 @@ def _typed(more: list[Any]) -> tuple[str, str, object]:
 
 
 def decode_result(data: bytes) -> Any:
-    """What the job returned, as plain data. Raises as `packed_in`."""
+    """Decode a result as plain data. Raises the errors of `packed_in`."""
     return packed_in(data).value
 
 
 def is_lost(data: bytes) -> bool:
-    """Whether these bytes say that the result could not be kept."""
+    """Return True if the bytes record that the result could not be stored."""
     return data[1:2] == b"\x01"
 
 

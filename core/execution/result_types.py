@@ -1,6 +1,6 @@
-"""Results as those get them who take them: by their own annotation, else by that of the job that returned them.
+"""Conversion of results to the type that their consumer annotates, or else to the producing job's return type.
 
-A result names that job and its type. Both are looked for among what this process has defined: nothing is imported.
+A result names its job and its type. Both are looked up among this process's definitions; nothing is imported.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ _UNKNOWN: Final = object()
 
 
 def returned_in(store: KvStore, data: bytes) -> Any:
-    """What a job returned, of the bytes that the store has in its place. Raises as `whole` and `as_returned`."""
+    """Load and convert a job's stored result. Raises the errors of `whole` and `as_returned`."""
     return as_returned(packed_in(whole(store, data)))
 
 
 def as_returned(one: Packed) -> Any:
-    """What a job returned; as plain data where this process does not define the job.
+    """Convert a result to its job's return type. It stays plain data if this process does not define the job.
 
     Raises:
-        CodecError: Raised when it does not fit what the job is annotated with here.
+        CodecError: It does not fit the job's annotation in this process.
     """
     annotation = _of_giver(one)
     return one.value if annotation is None else _made(one, annotation, f"job {one.job!r} is annotated with here")
@@ -53,15 +53,15 @@ def winner_in(stored: Any) -> tuple[str | None, Any]:
 
 
 def as_taken(value: Any, annotation: Any = None) -> Any:
-    """An argument that is a `Packed` result, or has some in its lists and dicts, with their values in their places.
+    """Replace each `Packed` result in an argument, also within lists and dicts, by its value.
 
     Raises:
-        CodecError: Raised when one that is no plain data fits neither annotation.
+        CodecError: A result that is not plain data fits neither the consumer's nor the producer's annotation.
     """
     if isinstance(value, Packed):
         return _taken(value, annotation) if value.label else _if_it_fits(value.value, annotation)
     if isinstance(value, list):
-        items: list[Any] = value  # pyright: ignore[reportUnknownVariableType]  # of whatever
+        items: list[Any] = value  # pyright: ignore[reportUnknownVariableType]  # of any type
         kind, kinds = _of_items(annotation, len(items))
         return kind(map(as_taken, items, kinds))
     if isinstance(value, dict):
@@ -76,7 +76,7 @@ def _shapes(annotation: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
 
 
 def _of_items(annotation: Any, count: int) -> tuple[Any, list[Any]]:
-    """What a list of results is to be, and each of its items."""
+    """Return the container type for a list of results, and the annotation of each item."""
     for origin, args in _shapes(annotation):
         if origin is tuple and len(args) == count and ... not in args:
             return tuple, list(args)
@@ -97,20 +97,20 @@ def _taken(one: Packed, annotation: Any) -> Any:
         with suppress(CodecError):  # it may be another type of that name
             return _made(one, annotation, own)
     given = _UNKNOWN
-    with suppress(CodecError):  # the job has changed since, and its taker may still know the old form
+    with suppress(CodecError):  # the producer has changed, and the consumer may still know the old form
         given = as_returned(one)
     if given is _UNKNOWN:
         return _made(one, annotation, own)
     if not _is_one_of(given, annotation):
-        with suppress(CodecError):  # as in a call, an annotation that data can't be made into refuses nothing
+        with suppress(CodecError):  # as in a normal call, a mismatched annotation rejects nothing
             return _made(one, annotation, own)
     return given
 
 
 def _is_one_of(value: object, annotation: Any) -> bool:
-    """Whether the annotation asks for no more than a class that the value has: it loses nothing as its base class."""
+    """Return True if the value already satisfies the annotation. Converting it to a base class would lose data."""
     for origin, args in _shapes(annotation):
-        with suppress(TypeError):  # it is no class, or one that can't be asked
+        with suppress(TypeError):  # not a class, or one that does not support isinstance
             if origin is Any or (all(one in (Any, object, ...) for one in args[origin in MAPS :])
                                  and isinstance(value, origin)):
                 return True
@@ -118,7 +118,7 @@ def _is_one_of(value: object, annotation: Any) -> bool:
 
 
 def _if_it_fits(value: Any, annotation: Any) -> Any:
-    """Plain data as the type that its taker names; as it is where it is none of these, or they are plain, too."""
+    """Convert plain data to the consumer's type. Leave it unchanged if it does not fit, or that type is plain."""
     if value is None or not says_more(annotation):
         return value
     try:
@@ -138,7 +138,7 @@ def _of_giver(one: Packed) -> Any:
 
 
 def _made(one: Packed, annotation: Any, whose: str) -> Any:
-    from callboard.core.definitions.typed_values import as_fitting  # noqa: PLC0415 - for such values alone
+    from callboard.core.definitions.typed_values import as_fitting  # noqa: PLC0415 - imported lazily
 
     try:
         return as_fitting(one.value, annotation, one.label, one.unset)

@@ -1,4 +1,4 @@
-"""The values between an executor and its Worker: how a run ended, what a child has to say."""
+"""The records that an executor sends to its Worker: ends of executions, and events of worker processes."""
 
 from enum import IntEnum
 from typing import Final, NamedTuple
@@ -6,37 +6,36 @@ from typing import Final, NamedTuple
 from callboard.core.records import ErrorRecord, Token
 
 SLOTS_MAX: Final = 1_000
-"""Limit of slots of one pool."""
+"""The maximum number of slots in one pool."""
 
 
 class EndKind(IntEnum):
-    """How a run ended, as the executor saw it; `core/execution/outcome.py` makes an Outcome of it."""
+    """The way an execution ended, as the executor saw it. `outcome.py` turns it into an Outcome."""
 
     COMPLETED = 0
     RAISED = 1
     TIMED_OUT = 2  # it overran: TimeLimitExceeded was raised in it, or its process was killed
-    CHILD_DIED = 3  # its process ended under it, and no other job ran there: its own doing
-    NEIGHBOUR_DIED = 4  # its process ended while several jobs ran in it: whose doing is unknown
+    CHILD_DIED = 3  # its process died while running no other job, so it is at fault
+    NEIGHBOUR_DIED = 4  # its process died while running several jobs; the culprit is unknown
     NOT_STARTED = 5  # it never started: its child was stopped, or the lease had passed
     CANCELLED = 6
     INTERRUPTED = 7  # killed by a stop of its node: at the deadline, or by a signal to all processes
     UNKNOWN_JOB = 8  # the app of this node does not define it
-    DISPLACED = 9  # its process was killed for the sake of another job that ran there: no doing of its own
+    DISPLACED = 9  # its process was killed because of another job, so it is not at fault
     ASLEEP = 10  # it sleeps, or waits for an event or another job
 
 
 class RunEnd(NamedTuple):
-    """One run's end.
+    """The end of one execution.
 
     Attributes:
-        error: for RAISED, TIMED_OUT, CHILD_DIED, NEIGHBOUR_DIED, UNKNOWN_JOB.
-        permanent: RAISED: no further attempt can help.
-        retry_after_s: RAISED, TIMED_OUT: the job's own wish (RetryLater, or its retry_after method).
-        snooze_s: RAISED by Snooze: charge nothing, run again after this. ASLEEP: for so long, at most.
-        duration_s: how long it ran.
-        result: COMPLETED: what it returned, as `core.running.result` encodes it; None where it returned None or keeps
-            none.
-            RAISED: its arguments don't fit the function here: the mark of those that they fit
+        error: The error, for RAISED, TIMED_OUT, CHILD_DIED, NEIGHBOUR_DIED and UNKNOWN_JOB.
+        permanent: For RAISED, a retry can't help.
+        retry_after_s: For RAISED and TIMED_OUT, the delay from RetryLater or the job's `retry_after` method.
+        snooze_s: For RAISED, the delay of a Snooze, which charges nothing. For ASLEEP, the longest time to sleep.
+        duration_s: The run time.
+        result: For COMPLETED, the return value as `result.py` encodes it; None if it is None or is not stored. For
+            RAISED with arguments that don't fit this node's function, the mark of their need
             (`core/definitions/signature_compat.py`).
     """
 
@@ -51,10 +50,10 @@ class RunEnd(NamedTuple):
 
 
 class RunningJob(NamedTuple):
-    """A job in a child now.
+    """A job that is running in a worker process.
 
     Attributes:
-        begun: its own code was called; before that the child reads its arguments.
+        begun: Its code has been called. Before that, the child decodes its arguments.
     """
 
     token: Token
@@ -66,12 +65,12 @@ class RunningJob(NamedTuple):
 
 
 class ChildEvent(NamedTuple):
-    """Something a child said, or that happened to one; becomes an event.
+    """A report from or about a worker process, which is logged as an event.
 
     Attributes:
-        event: a name of the catalogue, such as `job.output`, `job.progress`, `child.started`, `child.killed`.
-        token: the job it belongs to, where that is certain.
-        fields: bounded plain data.
+        event: A name from the catalogue, such as `job.output`, `job.progress`, `child.started` or `child.killed`.
+        token: The job that it belongs to, if that is certain.
+        fields: Plain data of limited size.
     """
 
     event: str

@@ -1,4 +1,4 @@
-"""Slots: whose word sets those of a pool, each node's share of a number, and how many jobs want one."""
+"""Slot counts: a pool's override, each node's share of a total, and the demand for slots."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ if TYPE_CHECKING:
 
 
 def order_for(desired: Sequence[Desired], queues: Collection[str], node: str) -> Desired | None:
-    """The order that holds for a node's pool of these queues: the newest for any of them; None: its settings hold.
+    """Return the newest slot override for any of a pool's queues, or None if its settings apply.
 
     Args:
-        desired: orders, the newest last.
-        queues: of the pool.
-        node: the node's name.
+        desired: The overrides, newest last.
+        queues: The pool's queues.
+        node: The node's name.
     """
     return next((order for order in reversed(desired) if order.queue in queues and order.node in {"*", node}), None)
 
 
 def shares(total: int, nodes: Iterable[str]) -> dict[str, int]:
-    """Divide `total` slots among nodes as evenly as it goes; the first by name get the remainder, one each."""
+    """Divide `total` slots evenly among nodes. The first by name get the remainder, one each."""
     names = sorted(set(nodes))
     each, more = divmod(total, len(names)) if names else (0, 0)
     return {name: each + (number < more) for number, name in enumerate(names)}
 
 
 def wanted(counts: Iterable[QueueCounts], closed: Collection[str] = ()) -> int:
-    """Jobs that run, and those that wait and may start: of a paused or closed queue nothing may."""
+    """Count the jobs that are running or may start. Ready jobs of paused or closed queues do not count."""
     return sum(one.running + one.assigned + (0 if one.paused or one.queue in closed else one.ready) for one in counts)

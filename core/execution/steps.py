@@ -1,8 +1,7 @@
-"""Steps within one job: what they returned, as the bytes that stores keep for its later attempts.
+"""Durable steps: their interface, and the encoding of their results for later attempts.
 
-That is a result as `core/execution/result.py` has it. Behind a value that is no plain data stands the type by which it
-becomes the same value again, with the annotation of the step's function; nodes that know no such types get the plain
-data.
+The format is that of `result.py`. A value that is not plain data carries its type's name, which restores it together
+with the annotation of the step's function. Nodes that predate typed results get the plain data.
 """
 
 from __future__ import annotations
@@ -18,11 +17,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 
 MEMORY_MAX_BYTES: Final = 256 << 10
-"""Limit of one page of what a job remembers, in bytes."""
+"""The maximum size of one page of a job's durable history."""
 OURS: Final = "\0"
-"""Begins the names of what is remembered beside steps, such as what a job has added to its workflow."""
+"""The prefix of history entries that are not step results."""
 ADDED: Final = f"{OURS}added "
-"""Begins the names of those."""
+"""The prefix of entries that record a job's additions to its workflow."""
 SMALL_PAGES: Final = f"{OURS}small pages"
 """Marks the first page that was closed below 64 KiB. Version 0.2 would take that for the last one and repeat the later
 steps, so this entry is stored as True, for which that version refuses the page."""
@@ -43,10 +42,10 @@ class FlowOfRun(Protocol):
 
 
 class Steps(Protocol):
-    """Does a job's steps and waits; see `JobContext.step`."""
+    """The implementation of a job's steps and waits; see `JobContext.step`."""
 
     def wait(self, verb: Verb, name: str, *args: Any) -> Any:
-        """Do what the method of `JobContext` with this name says."""
+        """Perform the `JobContext` method that `verb` names."""
         ...
 
     def wait_async(self, verb: Verb, name: str, *args: Any) -> Coroutine[Any, Any, Any]:
@@ -54,12 +53,12 @@ class Steps(Protocol):
         ...
 
     def call(self, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        """What the function returned, now or at an earlier attempt."""
+        """Return the function's result, from this attempt or an earlier one."""
         ...
 
     async def acall(self, name: str, function: Callable[..., Any], args: Sequence[Any],
                     kwargs: Mapping[str, Any]) -> Any:
-        """The same of a coroutine function."""
+        """Do the same for a coroutine function."""
         ...
 
     def emit(self, value: object) -> None:
@@ -75,24 +74,24 @@ class Steps(Protocol):
         ...
 
     def workflow(self, queue: str) -> FlowOfRun:
-        """The workflow that the job is one of."""
+        """Return the workflow that the job belongs to."""
         ...
 
 
 def step_name(name: object) -> str:
-    """A step's name. Raises InvalidArgument."""
+    """Validate and return a step's name. Raises InvalidArgument."""
     if not isinstance(name, str) or not 0 < len(name) <= _NAME_MAX or name.startswith(OURS):
         raise InvalidArgument(f"a step's name is a text of 1 to {_NAME_MAX} characters, not {name!r}"[:300])
     return name
 
 
 def encode_step(name: str, function: Callable[..., Any], value: object) -> bytes:
-    """What a step's function returned, of any size. Raises Unserialisable."""
+    """Encode a step's result, of any size. Raises Unserialisable."""
     what, annotation = f"what step {name!r} returned", returned_by(function)
     try:
         return encode_returned(value, annotation, what=what)
     except Unserialisable as error:
-        from callboard.core.definitions.typed_values import as_itself  # noqa: PLC0415 - for such values alone
+        from callboard.core.definitions.typed_values import as_itself  # noqa: PLC0415 - imported lazily
 
         kind, called = type(value).__name__, getattr(function, "__name__", "the function")
         remedy = (f"annotate it (`def {called}(...) -> {kind}`)" if annotation is None and as_itself(value) else
@@ -102,11 +101,11 @@ def encode_step(name: str, function: Callable[..., Any], value: object) -> bytes
 
 
 def decode_step(name: str, function: Callable[..., Any], data: bytes) -> Any:
-    """The same value again. Raises PermanentError where the function does not say any more what that is."""
+    """Decode a step's result. Raises PermanentError if the function's annotation no longer fits it."""
     one = packed_in(data)
     if not one.label:
         return one.value
-    from callboard.core.definitions.typed_values import from_plain  # noqa: PLC0415 - as above
+    from callboard.core.definitions.typed_values import from_plain  # noqa: PLC0415 - imported lazily
 
     try:
         return from_plain(one.value, returned_by(function), one.label, one.unset)
@@ -116,13 +115,13 @@ def decode_step(name: str, function: Callable[..., Any], data: bytes) -> Any:
 
 
 def pack_steps(done: Mapping[str, bytes], newest: str) -> bytes:
-    """What all steps returned, as stores keep it. Raises PayloadTooLarge, which names the newest."""
+    """Encode a page of step results. Raises PayloadTooLarge, which names the newest step."""
     stored: Mapping[str, object] = {**done, SMALL_PAGES: True} if SMALL_PAGES in done else done
     return encode(stored, max_bytes=MEMORY_MAX_BYTES, what=f"what the job's steps returned, with {newest!r},")
 
 
 def steps_of(data: bytes | None) -> dict[str, bytes]:
-    """What each step returned, as `encode_step` has it. Raises CodecError when the bytes are none of ours."""
+    """Decode a page into each step's encoded result. Raises CodecError."""
     if data is None:
         return {}
     found: Any = decode(data, max_bytes=MEMORY_MAX_BYTES)
@@ -135,13 +134,13 @@ def steps_of(data: bytes | None) -> dict[str, bytes]:
 
 
 def told_twice(name: str) -> str:
-    """Why a name that comes twice in a run ends the job."""
+    """Return the error message for a name that is used twice in one execution."""
     return (f"step {name!r} comes twice in this run, and a name stands for one thing that is done once: nothing was "
             f'done for the second one; give each its own, such as f"{name[:50]} {{number}}"')
 
 
 def told_undone(names: Iterable[str]) -> str:
-    """Why a job has no further attempt: these steps were done, and what they returned is not kept."""
+    """Return the error message for steps that ran but whose results were not stored, which rules out a retry."""
     found = list(names)
     shown = ", ".join(map(repr, found[:_NAMES_TOLD])) + (" and others" if len(found) > _NAMES_TOLD else "")
     return (f"it fails for good, as step {shown} was done and the store has not kept what it returned: a retry does it "

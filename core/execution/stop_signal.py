@@ -1,4 +1,4 @@
-"""Whether the node that runs the jobs of this process is stopping: who runs them puts up a sign, and jobs look."""
+"""The shutdown signal of this process's node. The executor installs it, and jobs check it."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ from typing import Protocol
 
 
 class StopSignal(Protocol):
-    """It says no until its node begins to stop, and yes from then on."""
+    """A flag that is set when the node starts to shut down, and stays set."""
 
     def seen(self, timeout_s: float | None) -> bool:
-        """Wait for it, so many seconds at most; 0 only looks. Returns whether the node is stopping."""
+        """Wait up to `timeout_s` seconds (0 only checks), and return True if the node is stopping."""
         ...
 
     async def aseen(self, timeout_s: float | None) -> bool:
-        """The same in an event loop, which goes on."""
+        """Do the same without blocking the event loop."""
         ...
 
 
@@ -21,15 +21,15 @@ _here: list[StopSignal] = []
 
 
 def put_up(sign: StopSignal) -> None:
-    """Have the jobs of this process look at this one."""
+    """Install the signal for the jobs of this process."""
     _here[:] = [sign]
 
 
 def take_down() -> None:
-    """No node runs jobs here."""
+    """Remove the signal, because no node runs jobs in this process any more."""
     _here.clear()
 
 
 def stop_sign() -> StopSignal | None:
-    """The one of this process, if there is any."""
+    """Return this process's signal, or None."""
     return _here[0] if _here else None

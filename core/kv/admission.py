@@ -1,8 +1,8 @@
-"""What is kept of limits by key and fair shares; `core/limits/admission.py` decides whom to let in.
+"""The stored state of limits and tenant fairness. `core/limits/admission.py` decides which jobs to admit.
 
-A job that was pushed with `NewJob.gate` waits in a line (`core/limits/wait_lists.py`), which is news. Once let in it
-has a
-note, and is as any other, until it ends or waits for another attempt: that is news, with GATE in front of its id.
+A job pushed with `NewJob.gate` joins a wait list (`core/limits/wait_lists.py`), which the change feed reports. Once
+admitted, it has a `holds` entry and behaves like any other job. When it ends or waits for a retry, the change feed
+reports that with GATE before its id.
 """
 
 from __future__ import annotations
@@ -44,55 +44,55 @@ if TYPE_CHECKING:
     from callboard.core.records import AdmissionStep, Epoch
 
 HOLDS: Final = "holds"
-"""A job that was let in; its data are `LimitedRow.about`, its place the flags of `permits.py`."""
+"""An admitted job. The data is `LimitedRow.about`, and the position holds the flags of `core/limits/permits.py`."""
 SUCCESSORS_TOPIC: Final = "successors"
-"""Rung when the leader or an operator has changed the flags of a successor."""
+"""The topic that is notified when the leader or an operator changes a prefetched job's flags."""
 STARTED: Final = JobState.ASSIGNED
-"""In news for those who let in: a job under a rate has started. RUNNING says that one was told to come later."""
+"""The change feed's state for the start of a rate-limited job. RUNNING means that a job raised `Throttled`."""
 LIMIT: Final = "limit"
-"""A key's or a family's numbers."""
+"""The limits of a key or key prefix."""
 SPENT: Final = "spent"
-"""What the leader notes of a key: `KeyRow.spent`."""
+"""The leader's record of a key's usage: `KeyRow.spent`."""
 STOP: Final = "stop"
-"""A key or a family that is stopped (`stops.py`); its place is when it starts again, or 0."""
+"""A stopped key or key prefix (`stops.py`). The position is the time when the stop ends, or 0."""
 GATES: Final = "gates"
-"""A guard that each advance moves. So one that arrives late, or twice, does nothing."""
+"""A guard that each advance updates, so that a late or duplicate advance has no effect."""
 STOPS: Final = "stops"
-"""A guard that is there while a key is stopped. Whoever writes numbers or stops meanwhile moves it."""
+"""A guard that exists while any key is stopped. Meanwhile each write of limits or stops updates it."""
 ANEW: Final = ((GATE, JobState.RUNNING, None),)
-"""The news that have the leader read all keys again."""
+"""The change feed item that makes the leader reload all keys."""
 _PAGES_MAX: Final = 50
-"""Pages of steps that are read in one request: they come with their data."""
+"""The number of history pages read in one request. It is small because they come with their data."""
 _KEYS: Final = InList(LIMIT), InList(SPENT), InList(STOP)
 _SHUT: Final = (0, None, 1.0)
-"""What leaders that know no stops read as the numbers of a stopped key. The true ones follow, as a fourth field."""
+"""The limits of a stopped key for leaders that predate stops. The real limits follow as a fourth field."""
 
 
 class AdmissionStore(KvStore, WaitListStore, Protocol):
-    """Jobs that wait until the leader lets them in, and the numbers of keys."""
+    """Operations on the jobs that wait for admission, and on the limits of keys."""
 
     def gates(self, epoch: Epoch) -> AdmissionView:
-        """Read who was let in, how long the lines are, and the keys' numbers: once a term."""
+        """Read the admitted jobs, the wait lists' lengths and the keys' limits. The leader does so once a term."""
         found = self.notes([ask_guard(GATES), InList(HOLDS), *_KEYS], epoch, lengths_of=TURN)
         guard, let_in, *keys = found.notes
         return AdmissionView(_rows(let_in), dict(self.lines([], lengths_of=FOR_GATE).lengths), keys_in(*keys),
                         hold_guard(GATES, guard).version, read_tickets(self, found.lengths))
 
     def in_line(self, line: str, limit: int) -> tuple[LimitedRow, ...]:
-        """The first jobs of a line."""
+        """Return the first jobs of a wait list."""
         return fronts_of(self, [(line, limit)])[0]
 
     def holders(self, job_ids: Sequence[str]) -> tuple[LimitedRow, ...]:
-        """Those of these jobs, 1,000 at most, that hold their keys; in any order."""
+        """Return those of up to 1,000 jobs that hold their keys, in any order."""
         return _rows(*self.notes([ByIds(HOLDS, job_ids)]).notes)
 
     def advance_gates(
         self, epoch: Epoch, version: int, heard: Sequence[int], steps: Sequence[AdmissionStep],
         spent: Mapping[str, bytes]
     ) -> AdmissionReceipt:
-        """Carry out each step whose job is where it was taken to be; the news that were heard are over.
+        """Apply each step whose job is still where the leader expects it, and acknowledge the changes in `heard`.
 
-        `spent` is kept beside the keys. `version` is that of the view, or of the advance before.
+        `spent` is stored for each key. `version` comes from the view or the previous advance.
         """
         guard = (Expect(GUARD, GATES, version),)
         own = Change([move_guard(GATES), *(put_spent(key, data) for key, data in spent.items())], guard)
@@ -106,18 +106,18 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
                            noted.version if noted.done[-1] else None)
 
     def throttle(self, job_id: str, after_s: float) -> None:
-        """A job was told to come later: nothing begins under its keys for so long. That is news."""
+        """Report through the change feed that a job was throttled, so nothing starts under its keys for `after_s`."""
         until_ms = self.notes([]).now_ms + round(after_s * 1000)
         self.note([Change(tells=[(GATE + job_id, JobState.RUNNING, str(until_ms).encode())])])
 
     def key_limits(self) -> tuple[KeyRow, ...]:
-        """Keys and families by name: their numbers, what they have spent, and their stops."""
+        """Return the limits, usage and stops of all keys and key prefixes, sorted by name."""
         return keys_in(*self.notes(_KEYS).notes)
 
     def set_key(self, key: str, limit: KeyLimit | None) -> None:
-        """Order a key's numbers, or with a `*` at its end a family's; None: it has none any more.
+        """Set the limits of a key, or of a key prefix that ends with `*`. None removes them.
 
-        It is news. A key that is stopped stays so.
+        The change feed informs the leader. A stopped key stays stopped.
         """
         write = Drop(LIMIT, key) if limit is None else put_limit(key, limit)
         if not self.note([Change([write], [Expect(GUARD, STOPS, ABSENT)], tells=ANEW)], durable=True).done[0]:
@@ -132,7 +132,7 @@ def _set_beside_stops(key: str, limit: KeyLimit | None, found: Found) -> tuple[C
 
 
 def fronts_of(store: WaitListStore, wanted: Sequence[tuple[str, int]]) -> list[tuple[LimitedRow, ...]]:
-    """Return so many of the first jobs of each line, read in one request."""
+    """Read the heads of several wait lists, given as (list, count), in one request."""
     found = store.lines([ListHead(*one) for one in wanted]).fronts
     return [tuple(LimitedRow(one.id, line, one.place, one.gate or b"") for one in first)
             for (line, _), first in zip(wanted, found, strict=True)]
@@ -145,50 +145,50 @@ def begun_among(store: KvStore, job_ids: Sequence[str]) -> set[str]:
 
 
 def holders_now(store: KvStore, job_ids: Sequence[str]) -> tuple[tuple[LimitedRow, ...], int]:
-    """As `AdmissionStore.holders`, and the store's time: in one round trip, for a key stands idle meanwhile."""
+    """Return `AdmissionStore.holders` and the store's time in one round trip, since a key idles meanwhile."""
     found = store.notes([ByIds(HOLDS, job_ids)])
     return _rows(*found.notes), found.now_ms
 
 
 def holds_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, KvEntry]:
-    """The notes of those of these jobs that were let in, by id. For no ids, the store is not asked."""
+    """Return the `holds` entries of these jobs, by id. Without ids, no request is made."""
     return {note.id: note for part in in_parts(job_ids) for note in store.notes([ByIds(HOLDS, part)]).notes[0]}
 
 
 def put_holds(job_id: str, about: bytes, flags: int = FREE) -> Put:
-    """The note of a job that has its keys."""
+    """Return the write that records a job's admission."""
     return Put(HOLDS, job_id, about, place=flags)
 
 
 def put_flags(job_id: str, flags: int) -> Put:
-    """Other flags for the note of a job, if it has its keys."""
+    """Return the write that replaces a job's flags, if it is admitted."""
     return Put(HOLDS, job_id, None, place=flags)
 
 
 def rings_for(flags: int) -> tuple[str, ...]:
-    """What is to be rung when a job that has these flags gets others."""
+    """Return the topics to notify when a job with these flags gets new ones."""
     return (SUCCESSORS_TOPIC,) if flags == SUCCESSOR else ()
 
 
 def put_limit(key: str, limit: KeyLimit) -> Put:
-    """The note of a key's numbers."""
+    """Return the write of a key's limits."""
     return Put(LIMIT, key, encode(list(limit), what="a key's numbers"))
 
 
 def is_shut(key: str, limit: KeyLimit | None, stops: Sequence[KeyStop]) -> bool:
-    """Whether the note of these numbers has to let nothing in: a stop is for them, and nothing else would stand in."""
+    """Return True if a key's limit entry must admit nothing: it is stopped, or has own limits under a stopped prefix."""
     return any(stop.key == key or (limit is not None and stop.covers(key)) for stop in stops)
 
 
 def write_limit(key: str, limit: KeyLimit | None, *, shut: bool) -> Put | Drop:
-    """What becomes of the note of a key's numbers."""
+    """Return the write or deletion of a key's limit entry."""
     if shut:
         return Put(LIMIT, key, encode([*_SHUT, {"stopped": limit and list(limit)}], what="a key's numbers"))
     return Drop(LIMIT, key) if limit is None else put_limit(key, limit)
 
 
 def put_spent(key: str, spent: bytes) -> Put:
-    """The note of what a key has spent."""
+    """Return the write of a key's usage."""
     return Put(SPENT, key, spent)
 
 
@@ -213,7 +213,7 @@ def _rows(notes: Sequence[KvEntry]) -> tuple[LimitedRow, ...]:
 
 
 def keys_in(limits: Sequence[KvEntry], spent: Sequence[KvEntry], stops: Sequence[KvEntry]) -> tuple[KeyRow, ...]:
-    """What notes of these three kinds say, by name."""
+    """Combine entries of these three kinds into one row for each key, sorted by name."""
     numbers = {note.id: limit_in(note.data)[0] for note in limits}
     used = {note.id: note.data for note in spent}
     stopped = {note.id: stop_in(note) for note in stops}
@@ -222,9 +222,9 @@ def keys_in(limits: Sequence[KvEntry], spent: Sequence[KvEntry], stops: Sequence
 
 
 def limit_in(data: bytes) -> tuple[KeyLimit | None, bool]:
-    """A key's numbers, and whether their note is shut.
+    """Decode a key's limits, and whether a stop masks them.
 
-    Numbers that another program wrote are none: the key lets one job run at a time, and is listed so.
+    Malformed limits count as none: the key runs one job at a time, and is listed that way.
     """
     match _decoded(data):
         case [0, None, _, {"stopped": numbers}, *_]:
@@ -234,7 +234,7 @@ def limit_in(data: bytes) -> tuple[KeyLimit | None, bool]:
 
 
 def stop_in(note: KvEntry) -> KeyStop:
-    """What can't be read stops its key all the same."""
+    """Decode a stop. An unreadable entry still stops its key."""
     match _decoded(note.data):
         case [str(reason), str(by), int(since_ms), *_]:
             return KeyStop(note.id, note.place or None, reason, by, since_ms)

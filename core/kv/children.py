@@ -1,6 +1,6 @@
 """The link from a child workflow to the job that started it with `job.run` or `job.wait_first`.
 
-A link is a `data` note in the parent's line, so it is deleted with the parent.
+A link is a `data` entry in the parent's list, so it is deleted with the parent.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Link(NamedTuple):
     """A child workflow and its parent job.
 
     Attributes:
-        name: The name that the parent gave it. Empty, like the fields below, if the note is sealed.
+        name: The name that the parent gave it. Empty, like the fields below, if the entry can't be decrypted.
         boxes: The ancestors whose events the child receives, topmost first.
         last_step: The step whose result is the child's result.
     """
@@ -43,7 +43,7 @@ class Link(NamedTuple):
 
 
 def put_link(link: Link) -> Put:
-    """Return the note that stores a link."""
+    """Return the write that stores a link."""
     boxes = [*link.boxes[:1], *link.boxes[1:][1 - ANCESTORS_MAX :]]
     return Put(DATA, _PREFIX + link.child, encode([link.name, boxes, link.last_step]), link.parent, _PLACE)
 

@@ -94,7 +94,7 @@ def counter_of(note: KvEntry) -> Counter:
     """Parse an entry that begins with a number.
 
     Raises:
-        Damaged: Raised when it does not.
+        Damaged: It does not.
     """
     match fields(note):
         case [int(last), *_] if 0 <= last < NUMBER_MAX:

@@ -1,12 +1,12 @@
-"""Events, and who waits for them: three kinds of notes. `docs/internals/durable.md` has the rules.
+"""Events and the jobs that wait for them, as three kinds of entries. `docs/internals/durable.md` has the rules.
 
-Events lie in a box: that of a workflow, or of a job that is in none. The box has its id.
+Events go to the mailbox (`box`) of a workflow, or of a job outside any workflow. A mailbox has its owner's id.
 
-| kind | id | line | place | data |
+| kind | id | list | position | data |
 |---|---|---|---|---|
-| `event` | box and name | box | when it came | name, and the value or nothing: the deadline was first |
-| `awaits` | job | box; the job that it ran; its own id, if it only sleeps | its deadline | for what, name, since when |
-| `wakes`: a call for the leader | as of the event | | when to see to it | box, name, how often it was put off |
+| `event` | box and name | box | its arrival time | name, and the value or None for a timeout |
+| `awaits` | job | box; the child's id; its own id, if it only sleeps | its deadline | kind, name, start time |
+| `wakes`: a request to the leader | the event's | | its due time | box, name, number of postponements |
 
 A job that waits for several things has further `awaits`, whose ids are the job's and a number.
 """
@@ -35,35 +35,35 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import KvEntry
 
 AWAITED_MAX: Final = 2_000
-"""Notes of what one job waits for."""
+"""The maximum number of `awaits` entries of one job."""
 CHILD: Final = "run-of-job."
-"""Begins the ids of workflows that a job runs: the leader calls for that job when they end."""
+"""The id prefix of child workflows. The leader wakes the parent job when they end."""
 _NO_DEADLINE: Final = NUMBER_MAX >> 1
 _EVENT_MAX_BYTES: Final = RESULT_MAX_BYTES + 1024  # with its name
 
 
 class EventStore(Protocol):
-    """Beside `KvStore`."""
+    """The operation that events need in addition to `KvStore`."""
 
     def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
-        """`OperatorStore.job_states`."""
+        """Return the jobs' states, as `OperatorStore.job_states` does."""
         ...
 
 
 class Joining(Protocol):
-    """A store that takes part in a transaction of the caller's own."""
+    """A store that can join the caller's transaction."""
 
     def claim_within(self, puts: Sequence[Put], connection: object, *, rings: str) -> bool:
-        """Put these notes unless the first one is there; whether they were put."""
+        """Write the entries unless the first one exists. Return True if they were written."""
         ...
 
     def state_within(self, job_id: str, connection: object) -> JobState | None:
-        """A job's state as that transaction sees it, which may have pushed it; None: there is no such job."""
+        """Return a job's state as seen by the transaction, which may have pushed it; None if there is no such job."""
         ...
 
 
 class WaitKind(IntEnum):
-    """What a job waits for. The numbers are stored, so they never change."""
+    """The kind of a job's wait. The numbers are stored, so they never change."""
 
     TIME = 0
     EVENT = 1
@@ -71,12 +71,12 @@ class WaitKind(IntEnum):
 
 
 class Awaited(NamedTuple):
-    """What a job said when it last went to sleep. It may have been woken or cancelled since.
+    """The wait that a job recorded when it last went to sleep. It may have been woken or cancelled since.
 
     Attributes:
-        name: of the sleep, the event or the run.
-        until_ms: None: without a deadline.
-        box: the event's; the id of the job that it runs; else its own id.
+        name: The name of the sleep, event or child.
+        until_ms: The deadline, or None.
+        box: The event's mailbox, the child's id, or else the job's own id.
     """
 
     what: WaitKind
@@ -87,11 +87,11 @@ class Awaited(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """An event.
+    """A stored event.
 
     Attributes:
-        result: its value, as `core/execution/result.py` has it; None: the deadline was first.
-        of_child: that deadline was a child's. It refuses senders, until somebody else waits for the event.
+        result: Its value as `core/execution/result.py` encodes it, or None if the wait timed out first.
+        of_child: It was a child's wait that timed out. Senders are rejected until another job waits for the event.
     """
 
     name: str
@@ -100,12 +100,12 @@ class Answer(NamedTuple):
     of_child: bool = False
 
     def value(self, default: Any = None) -> Any:
-        """What `receive` returns. Raises CodecError."""
+        """Return the value for `receive`. Raises CodecError."""
         return default if self.result is None else decode_result(self.result)
 
 
 class Call(NamedTuple):
-    """Somebody in this box may have to be woken. The name is the event's; empty: the box itself has ended."""
+    """A request to the leader to wake a mailbox's waiters. `name` is the event's, or empty if the owner has ended."""
 
     box: str
     name: str
@@ -113,12 +113,12 @@ class Call(NamedTuple):
 
 
 def event_id(box: str, name: str) -> str:
-    """Of one length whatever the name is, which may have any characters."""
+    """Return an event's entry id. The name is hashed, since it may have any length and characters."""
     return f"{box} {sha256(name.encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"
 
 
 def answer(box: str, name: str, result: bytes | None, *, of_child: bool = False) -> Change:
-    """Write an event where there is none, and call for who waits; None: the deadline."""
+    """Return the change that writes an event unless it exists, and requests a wake-up. None records a timeout."""
     note_id = event_id(box, name)
     data = encode([name, result, of_child], max_bytes=_EVENT_MAX_BYTES, what=f"the event {name!r}", flat=True)
     return Change([Put(EVENT, note_id, data, box, from_now=True), put_call(Call(box, name))],
@@ -126,29 +126,29 @@ def answer(box: str, name: str, result: bytes | None, *, of_child: bool = False)
 
 
 def put_call(call: Call, after_ms: int = 0) -> Put:
-    """The note of a call."""
+    """Return the write of a wake-up request."""
     return Put(WAKES, event_id(call.box, call.name), encode(list(call)), place=after_ms, from_now=True)
 
 
 def awaits_id(job_id: str, number: int) -> str:
-    """Return the id of one of the notes that say what a job waits for."""
+    """Return the id of one of a job's `awaits` entries."""
     return f"{job_id} {number}" if number else job_id
 
 
 def waiter_of(note: KvEntry) -> str:
-    """Return the id of the job that has written such a note."""
+    """Return the id of the job that wrote an `awaits` entry."""
     return note.id.partition(" ")[0]
 
 
 def put_awaits(job_id: str, awaited: Awaited, number: int = 0, count: int = 1) -> Put:
-    """Return the note of one of the `count` things that a job waits for."""
+    """Return the write that records one of a job's `count` waits."""
     data = encode([int(awaited.what), awaited.name, awaited.since_ms, count])
     return Put(AWAITS, awaits_id(job_id, number), data, awaited.box,
                _NO_DEADLINE if awaited.until_ms is None else awaited.until_ms)
 
 
 def answer_in(note: KvEntry) -> Answer:
-    """What an event's note says. Raises CodecError."""
+    """Decode an `event` entry. Raises CodecError."""
     match decode(note.data, max_bytes=_EVENT_MAX_BYTES):
         case [str(name), bytes() | None as result, *more]:
             return Answer(name, note.place, result, more[:1] == [True])
@@ -157,7 +157,7 @@ def answer_in(note: KvEntry) -> Answer:
 
 
 def awaited_in(note: KvEntry) -> Awaited | None:
-    """What the note of who waits says; None: another program, or a newer version, has written it."""
+    """Decode an `awaits` entry, or return None if another program or a newer version wrote it."""
     match _plain(note):
         case [int(what), str(name), int(since_ms), *_] if what in set(WaitKind):
             return Awaited(WaitKind(what), name, since_ms, None if note.place >= _NO_DEADLINE else note.place,
@@ -167,7 +167,7 @@ def awaited_in(note: KvEntry) -> Awaited | None:
 
 
 def call_in(note: KvEntry) -> Call | None:
-    """What a call says; None: as above."""
+    """Decode a `wakes` entry, or return None if it is unreadable."""
     match _plain(note):
         case [str(box), str(name), int(tries), *_] if box:
             return Call(box, name, tries)
@@ -183,12 +183,12 @@ def _plain(note: KvEntry) -> Any:
 
 
 def awaited_by(store: KvStore, job_ids: Sequence[str]) -> dict[str, Awaited]:
-    """What those of these jobs wait for that have said so."""
+    """Return the recorded wait of each of these jobs that has one."""
     return _awaited(*store.notes([ByIds(AWAITS, job_ids)]).notes)
 
 
 def awaited_at(store: KvStore, box: str, limit: int) -> dict[str, Awaited]:
-    """The same of the jobs that wait at a box, the nearest deadline first."""
+    """Return the waits on a mailbox by job id, nearest deadline first."""
     return _awaited(*store.notes([InList(AWAITS, box, limit)]).notes)
 
 
@@ -223,12 +223,12 @@ def _awaited(notes: Sequence[KvEntry]) -> dict[str, Awaited]:
 
 
 def answers_at(store: KvStore, box: str, limit: int) -> list[Answer]:
-    """The events of a box, oldest first. Raises CodecError."""
+    """Return a mailbox's events, oldest first. Raises CodecError."""
     return [answer_in(note) for note in store.notes([InList(EVENT, box, limit)]).notes[0]]
 
 
 def send(store: KvStore, job_id: str, name: str, value: object, connection: object = None) -> bool:
-    """See `Queue.send`. The store is an `EventStore`, and with a connection a `Joining` one."""
+    """Send an event; see `Queue.send`. The store must be an `EventStore` and, with a connection, `Joining`."""
     box = flow_of(job_id)
     result = encode_result(value, f"the value of the event {step_name(name)!r}")
     state = cast("EventStore", store).job_states([box]).get(box)
@@ -240,7 +240,7 @@ def send(store: KvStore, job_id: str, name: str, value: object, connection: obje
     given, overdue = found.notes
     if given:
         return False
-    # Who has not woken up yet, as in a paused queue, goes on without it all the same.
+    # A job past its deadline misses the event even if it has not woken up yet, as in a paused queue.
     late_boxes = {flow_of(waiter_of(note)) for note in overdue if _is_for(note, name)}
     late = box in late_boxes or (bool(late_boxes) and not is_awaited(store, box, name, found.now_ms))
     change = answer(box, name, None if late else result, of_child=late and box not in late_boxes)
@@ -251,9 +251,9 @@ def send(store: KvStore, job_id: str, name: str, value: object, connection: obje
 
 
 def send_and_wake(note: KvEntry, name: str, value: object, now_ms: int) -> Change | None:
-    """Return the change that writes an event and wakes the job of this note, if that still waits for it alone.
+    """Return the change that writes an event and wakes this entry's job, if it still waits for that event alone.
 
-    It leaves no call for the leader. So it is not for a job with keys, or with children that may wait for the event.
+    It bypasses the leader, so do not use it for a job with keys, or with children that may wait for the event.
     """
     job_id = note.id
     match _plain(note):

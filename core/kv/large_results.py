@@ -1,8 +1,8 @@
-"""Job and step results over 64 KiB, which are stored separately and replaced by a reference.
+"""Storage and cleanup of job and step results over 64 KiB, which are replaced by a reference.
 
 They go into `data` entries, which are deleted with the job that their list names, or into a file. Files, and results of
 jobs outside workflows, would not be deleted in time that way. They get a `large` entry, by which the leader removes
-them (`core/kv/large_results.py`).
+them.
 
 Each result and each step of a job has one name through all attempts, so a later attempt writes over an earlier one.
 """
@@ -106,9 +106,9 @@ def put_aside(store: KvStore, run: tuple[str, Token], data: bytes, step: str = "
     """Store the result of a running job or of one of its steps, and return a reference to it. Safe to retry.
 
     Raises:
-        PayloadTooLarge: Raised when it is too large for the store, and there are no files.
-        StaleToken: Raised when the run is over, or its workflow is gone.
-        Unavailable: Raised when the store or the files can't be reached.
+        PayloadTooLarge: It is too large for the store, and there are no files.
+        StaleToken: The run is over, or its workflow is gone.
+        Unavailable: The store or the files can't be reached.
     """
     job_id, files = run[0], files_of(store)
     name = sha256(f"{job_id}\0{step}".encode("utf-8", "surrogatepass")).hexdigest()[:32]
@@ -183,9 +183,9 @@ def whole(store: KvStore, data: bytes) -> bytes:
     """Load the result that a reference points to. Return any other bytes unchanged.
 
     Raises:
-        ResultLost: Raised when it is not there any more, or this process does not know where files are.
-        CodecError: Raised when it can't be read.
-        Unavailable: Raised when the store or the files can't be reached.
+        ResultLost: It is not there any more, or this process does not know where files are.
+        CodecError: It can't be read.
+        Unavailable: The store or the files can't be reached.
     """
     reference = reference_in(data)
     if reference is None:

@@ -129,7 +129,7 @@ def parse(text: object, zone: object = DEFAULT_ZONE) -> Hours:
     """Read hours such as `22:00-06:00`, `22-6` or `9am-12pm, 14:00 - 17:30`, and a zone in any case.
 
     Raises:
-        InvalidArgument: Raised when they can't be read, never close, or the zone is unknown; says what to write.
+        InvalidArgument: They can't be read, never close, or the zone is unknown; says what to write.
     """
     if not isinstance(text, str) or len(text) > TEXT_MAX:
         raise InvalidArgument(f"opening hours are a text of at most {TEXT_MAX} characters: {_EXAMPLE}")

@@ -1,4 +1,4 @@
-"""What a running job leaves in the store: its progress, and the steps that it has done. Both go with the job."""
+"""The entries that a running job writes: its progress and its completed steps. Both are deleted with the job."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord, Progress, RunRecord, SessionId
 
 PROGRESS: Final = "progress"
-"""What a run last said of its progress; its id is the job's, its place when the store heard it."""
+"""A job's latest progress report, under the job's id. The position is the time when the store received it."""
 STEP: Final = "step"
-"""What a job has done so far, in pages. The first one has the job's own id."""
+"""A page of a job's durable history. The first page has the job's own id."""
 EVENT: Final = "event"
 AWAITS: Final = "awaits"
 """See `core/kv/events.py`."""
 DATA: Final = "data"
 """A part of a large result."""
 OF_A_JOB: Final = (PROGRESS, STEP, EVENT, AWAITS, DATA)
-"""Kinds whose line is a job's id: they go when it is pruned, purged or forgotten. Who puts one names that job."""
+"""Kinds whose list is a job's id. They are deleted when it is pruned, purged or forgotten. Writers must name it."""
 WAKES: Final = "wakes"
 """See `core/kv/events.py`."""
 CAUSES: Final = "causes"
@@ -43,21 +43,21 @@ SAGA_CHECK_MS: Final = 1_000
 STATE: Final = "state"
 """See `core/kv/state.py`."""
 TOPIC: Final = "flows"
-"""The leader reads calls and sagas with the news of workflows."""
+"""The topic on which the leader reads wake-up requests and sagas, along with workflows' changes."""
 OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO, STATE)
-"""Kinds whose data are sealed where there is a payload key, by `JobStore.note` itself."""
+"""Kinds whose data `JobStore.note` encrypts if there is a payload key."""
 
 
 class RunEntries(KvStore, Protocol):
-    """Notes that are written only while a run is under way."""
+    """Operations on entries that may be written only while their job is running."""
 
     def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
-        """The store's own: `OperatorStore.records`."""
+        """Return the jobs' records, as `OperatorStore.records` does."""
         ...
 
     def report_progress(self, session: SessionId, reports: Sequence[Progress]) -> None:
-        """Keep what running jobs say of their progress, the newest of each; of another token or state: drop it."""
-        del session  # a token is of one session
+        """Store each running job's latest progress. Reports with a stale token, or in another state, are dropped."""
+        del session  # the token already identifies the session
         for first in range(0, len(reports), PAGE_MAX):
             part = reports[first : first + PAGE_MAX]
             earlier = self._earlier_progress(part)
@@ -72,67 +72,67 @@ class RunEntries(KvStore, Protocol):
         return {job.id: found[job.id] for job in self.records(list(found)) if has_slept(job.history)} if found else {}
 
     def remember(self, job_id: str, token: Token, data: bytes, page: int = 0) -> bool:
-        """Keep what a running job has done so far (`core/execution/steps.py`), in place of what was kept. Durable.
+        """Durably replace a page of a running job's history (`core/execution/steps.py`).
 
-        It stays through later attempts, also those that an operator asks for, and goes with the job.
+        It survives retries, including an operator's, and is deleted with the job.
 
         Returns:
-            False where the token is not the job's any more, or it does not run: nothing was kept.
+            False if nothing was stored, because the token is stale or the job is not running.
         """
         return self.note([Change([put_steps(job_id, data, page)], run=(job_id, token))], durable=True).done[0]
 
     def remembered(self, job_id: str, page: int = 0) -> bytes | None:
-        """What was kept for a job; None: nothing."""
+        """Return a page of a job's history, or None."""
         (found,) = self.notes([ByIds(STEP, (page_id(job_id, page),))]).notes
         return found[0].data if found else None
 
 
 def page_id(job_id: str, page: int) -> str:
-    """The id of a page of what a job has done."""
+    """Return the entry id of a page of a job's history."""
     return f"{job_id} {page}" if page else job_id
 
 
 def memory_in(job_id: str, notes: Sequence[KvEntry]) -> list[dict[str, bytes]]:
-    """Return the pages among a job's `step` notes, one at least. Raises CodecError."""
+    """Return the pages among a job's `step` entries, at least one. Raises CodecError."""
     data = {note.id: note.data for note in notes}
     return read_pages(lambda page: data.get(page_id(job_id, page)))
 
 
 def read_memory(store: KvStore, job_id: str) -> dict[str, bytes]:
-    """Return all that a job remembers, with one request. Raises CodecError."""
+    """Read a job's whole durable history in one request. Raises CodecError."""
     return whole(memory_in(job_id, store.notes([InList(STEP, job_id)]).notes[0]))
 
 
 def watched_id(job_id: str) -> str:
-    """Return the id of the `step` note that says that somebody waits for one of the job's steps."""
+    """Return the id of the `step` entry that records that a client waits for one of the job's steps."""
     return f"{job_id} watched"
 
 
 def stream_id(job_id: str) -> str:
-    """Return the id of the `data` note that is the head of a job's stream."""
+    """Return the id of the `data` entry that is the head of a job's stream."""
     return f"stream {job_id}"
 
 
 def put_steps(job_id: str, data: bytes | None, page: int = 0) -> Put:
-    """Return the note of such a page. Without data, it only gets a new version."""
+    """Return the write of a history page. Without data, the page only gets a new version."""
     return Put(STEP, page_id(job_id, page), data, job_id, from_now=True)
 
 
 def put_saga(job_id: str, after_ms: int, data: bytes | None = None) -> Put:
-    """Return the note that has the leader check a job. Without data, only an existing note is moved."""
+    """Return the write that schedules the leader's check of a job. Without data, it only moves an existing entry."""
     return Put(SAGA, job_id, data, place=after_ms, from_now=True)
 
 
 def undone_id(job_id: str) -> str:
-    """Return the id of the `data` note that says that a job's compensations have begun."""
+    """Return the id of the `data` entry that records that a job's compensations have begun."""
     return f"undone {job_id}"
 
 
 def put_progress(job_id: str, token: Token, fraction: float | None, message: str, stored: bytes | None = None) -> Put:
-    """Return the note of what a run reports. A finish writes it, too, where its outcome has a report.
+    """Return the write of a progress report. `finish` also uses it for outcomes that carry a report.
 
-    `stored` is the note's data so far, given only for a job that `has_slept`. Such a job repeats its reports from the
-    top, so an earlier run's fraction and token stay until this run reaches that fraction.
+    `stored` is the entry's current data, given only for a job that `has_slept`. Such a job repeats its reports from the
+    top, so an earlier execution's fraction and token stay until this one reaches that fraction.
     """
     if stored is not None and (report := _report_in(stored)) is not None:
         reporter, reached, text = report

@@ -1,6 +1,6 @@
 """Compensations, and children to cancel, of jobs that may fail. `docs/internals/durable.md` has the rules.
 
-| kind | id | line | place | data |
+| kind | id | list | position | data |
 |---|---|---|---|---|
 | `saga` | job | | when the leader checks the job | whether its function has returned |
 | `undo` | job and name | job | its number | the job to push, or the id of the child to cancel |
@@ -43,7 +43,7 @@ _ID_MAX: Final = 180
 
 
 def put_undo(job_id: str, name: str, number: int, undo: NewJob | str) -> Put:
-    """Return the note of a compensation, or of a child to cancel."""
+    """Return the write that records a compensation, or a child to cancel."""
     data = encode(undo if isinstance(undo, str) else job_data(undo), max_bytes=_MAX_BYTES, flat=True)
     return Put(UNDO, event_id(job_id, name), data, job_id, number)
 
@@ -69,7 +69,7 @@ def next_check_ms(job: JobRecord, now_ms: int) -> int:
     quiet_ms = now_ms - max(job.taken_ms or 0, job.history[-1].ended_ms if job.history else 0)
     if job.state in HELD:
         return max(_SOON_MS, min(quiet_ms, SAGA_CHECK_MS))
-    # A run may fail before it reaches a step, and so tell nobody: check when it is due, too.
+    # An execution that fails before its first step notifies nobody, so also check when the job is due.
     due_ms = job.place if job.state is JobState.WAITING else job.due_ms
     instants = [abs(at_ms - now_ms) for at_ms in (due_ms, job.expires_ms) if at_ms]
     longest_ms = _READY_MS if job.state is JobState.READY else _ASLEEP_MS
@@ -95,7 +95,7 @@ def workflow_of(flow_id: str, compensations: Sequence[NewJob]) -> list[NewJob]:
 
 
 def undone_by(store: KvStore, job_ids: Sequence[str]) -> dict[str, str]:
-    """Return the compensating workflow of each of these jobs that has one; an empty id if it is sealed."""
+    """Return the compensating workflow of each of these jobs that has one; an empty id if it can't be decrypted."""
     (notes,) = store.notes([ByIds(DATA, [undone_id(job_id) for job_id in job_ids])]).notes
     return {note.line: note.data.decode() if note.data.isascii() else "" for note in notes}
 

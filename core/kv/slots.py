@@ -1,4 +1,4 @@
-"""Operators' settings for nodes: overrides ("orders") of a queue's slots, and draining.
+"""Operators' settings for nodes: overrides of a queue's slots, and draining.
 
 Overrides are stored in one entry per node name and one for "*", so a heartbeat reads two entries by id. Each override
 has a number, and a higher one is newer.

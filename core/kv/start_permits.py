@@ -1,4 +1,4 @@
-"""What a node does with the notes of jobs that hold keys, before and after they start: `core/limits/permits.py`."""
+"""A node's operations on the entries of admitted jobs, before and after they start. See `core/limits/permits.py`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class StartPermit(NamedTuple):
-    """Who may start; as `core.messages.StartsAnswered`."""
+    """The decision on which jobs may start, with the fields of `core.messages.StartsAnswered`."""
 
     free: list[Token]
     counted: list[tuple[Token, int]]
@@ -33,9 +33,10 @@ class StartPermit(NamedTuple):
 
 
 def take_leave(store: KvStore, jobs: Sequence[TakenJob], overdue: Container[Token] = ()) -> StartPermit:
-    """For 1,000 jobs at most. One read; and one write if any has a rate. Of two runs only one gets a job's leave.
+    """Acquire start permits for up to 1,000 jobs. Only one of two executions gets a job's permit.
 
-    Those that are `overdue` are refused if they are successors still.
+    It takes one read, and one write if any job is rate-limited. Jobs in `overdue` are refused if they are still
+    prefetched without their key.
     """
     notes = holds_of(store, [job.id for job in jobs])
     leave = StartPermit([], [], [], [], [], [])
@@ -70,9 +71,9 @@ def take_leave(store: KvStore, jobs: Sequence[TakenJob], overdue: Container[Toke
 
 
 def hand_over(store: KvStore, handovers: Iterable[Handover]) -> None:
-    """Note that successors hold their keys, and that those from whom they have them may not start again.
+    """Record that prefetched jobs now hold their keys, and that their predecessors may not start again.
 
-    Where others write these notes meanwhile, it is tried again. Nothing is noted once the givers' session is over.
+    It retries after concurrent writes. Nothing is recorded once the predecessors' session has ended.
     """
     left = chains_of(handovers)
     refused: list[Change] = []
@@ -85,7 +86,7 @@ def hand_over(store: KvStore, handovers: Iterable[Handover]) -> None:
 
 
 def _handing_over(chain: Sequence[Held], notes: Mapping[str, KvEntry]) -> Change:
-    """A taker whose key was stopped meanwhile runs all the same, and has no leave for another start."""
+    """Return the change for one chain. A job whose key was stopped meanwhile still runs, but can't start again."""
     flags = {run.id: without_leave(notes[run.id].place) | GAVE for run in chain[:-1] if run.id in notes}
     if (taker := notes.get(chain[-1].id)) is not None:
         flags[taker.id] = FREE if taker.place == SUCCESSOR else taker.place & ~ASKS
@@ -94,10 +95,10 @@ def _handing_over(chain: Sequence[Held], notes: Mapping[str, KvEntry]) -> Change
 
 
 def give_leave_back(store: KvStore, job_id: str, version: int) -> None:
-    """The run that took it never started: the next one may, unless anybody has written the note since."""
+    """Release the permit of an execution that never started, unless the entry has been written since."""
     store.note([Change([put_flags(job_id, PENDING)], [Expect(HOLDS, job_id, version)])])
 
 
 def tell_started(store: KvStore, runs: Sequence[Held]) -> None:
-    """News that these have started. Of a run that is over there are none: its job may have another leave by now."""
+    """Report starts through the change feed. Ended executions are skipped, as their jobs may have new permits."""
     store.note([Change(tells=[(GATE + run.id, STARTED, None)], run=(run.id, run.token)) for run in runs])

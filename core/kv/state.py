@@ -1,4 +1,4 @@
-"""The state of a serial key: a note of the kind `state` under that key, which no pruning removes.
+"""The state of a serial key: a `state` entry under that key, which is never pruned.
 
 A run reads it before its function begins. When that returns, one fenced change stores the new state and the job's
 result, so a run that follows a crash finds the result and calls nothing.
@@ -28,11 +28,11 @@ _PAGE: Final = 50
 
 
 class Loaded(NamedTuple):
-    """What a run of a serial job begins with.
+    """The data that a serial job loads before it runs.
 
     Attributes:
         data: The encoded state; empty if there is none.
-        result: What an earlier run returned, if that has saved the state; empty for no result.
+        result: The result of an earlier execution that saved the state, if any; empty if it returned nothing.
     """
 
     key: str
@@ -47,7 +47,7 @@ def encode_state(key: str, state: Mapping[str, Any]) -> bytes:
 
 
 def decode_state(key: str, data: bytes) -> dict[str, Any]:
-    """Decode that. Raises CodecError."""
+    """Decode a state. Raises CodecError."""
     state: object = decode_result(data) if data else {}
     if not isinstance(state, dict):
         raise CodecError(f"the state of {key!r} can't be read: another program has written it")
@@ -72,7 +72,7 @@ def save_change(run: tuple[str, Token], loaded: Loaded, data: bytes, result: byt
 
 def save(store: KvStore, run: tuple[str, Token], loaded: Loaded, data: bytes, result: bytes, *,
          is_saga: bool = False) -> None:
-    """Carry out that change. It may be called again after StoreUnavailable.
+    """Store the state with the job's result. It is safe to retry after StoreUnavailable.
 
     Raises:
         Conflict: The state has changed since it was loaded.
@@ -86,7 +86,7 @@ def save(store: KvStore, run: tuple[str, Token], loaded: Loaded, data: bytes, re
             raise Conflict(f"the state of {loaded.key!r} was changed while job {run[0]} ran", run[0])
         if now.version == loaded.version:
             raise StaleToken(f"job {run[0]} runs elsewhere by now: its state is not saved")
-        loaded = now  # it was resealed
+        loaded = now  # it was re-encrypted
 
 
 def _result_id(job_id: str) -> str:
@@ -94,7 +94,7 @@ def _result_id(job_id: str) -> str:
 
 
 def _put(key: str, data: bytes) -> Put:
-    return Put(STATE, key, data, place=crc32(key.encode(errors="replace")))  # a fixed place, for paging
+    return Put(STATE, key, data, place=crc32(key.encode(errors="replace")))  # a fixed position, for paging
 
 
 def read(store: KvStore, key: str) -> dict[str, Any]:
@@ -104,7 +104,7 @@ def read(store: KvStore, key: str) -> dict[str, Any]:
 
 
 def all_states(store: KvStore) -> Iterator[KvEntry]:
-    """Yield the note of each state, a page at a time and in no useful order. Its id is the key."""
+    """Yield each state's entry, a page at a time and in no useful order. Its id is the key."""
     first, limit = 0, _PAGE
     while len(notes := store.notes([InList(STATE, limit=limit, first=first)]).notes[0]) == limit:
         first, limit = notes[-1].place, _PAGE if notes[0].place < notes[-1].place else 2 * limit

@@ -1,7 +1,7 @@
-"""Keys that an operator has stopped: a note for each, beside the key's numbers.
+"""Keys that an operator has stopped. Each has an entry beside that of its limits.
 
-A leader that knows no stops must not let such jobs in. So for as long as a stop is kept, each note of numbers that it
-covers is shut: that leader reads "none at once" there, and the true numbers follow where it does not look.
+A leader that predates stops must not admit their jobs. So a stop masks each limit entry that it covers: such a leader
+reads a concurrency of 0, and the real limits follow in a field that it ignores.
 """
 
 from __future__ import annotations
@@ -43,17 +43,17 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import Found, KvEntry
 
 STOPS_MAX: Final = 1_000
-"""Keys and families that are stopped at one time."""
+"""The maximum number of keys and key prefixes that are stopped at once."""
 
 
 def stopped(store: KvStore) -> dict[str, KeyStop]:
-    """The stops that hold now, by name."""
+    """Return the active stops by key."""
     found = store.notes([InList(STOP, limit=STOPS_MAX)])
     return _holding(found.notes[0], found.now_ms)
 
 
 def stop_in_force(store: KvStore, key: str) -> StopKey:
-    """The order that would leave this name as it is now."""
+    """Return the command that would restore a key's current state."""
     found = store.notes([ByIds(STOP, [key])])
     stop = _holding(found.notes[0], found.now_ms).get(key)
     if stop is None:
@@ -62,10 +62,10 @@ def stop_in_force(store: KvStore, key: str) -> StopKey:
 
 
 def order_stop(store: KvStore, order: StopKey) -> Done:
-    """Carry out an order that was checked. Its count is 0 if there was no stop to end, or a longer one stays.
+    """Apply a validated command. Its count is 0 if there was no stop to end, or a longer one remains.
 
     Raises:
-        InvalidArgument: Raised when its end is past or too far, or too many keys are stopped.
+        InvalidArgument: The stop's end is in the past or too far ahead, or too many keys are stopped.
     """
     if not order.stopped:
         return _rewrite(store, partial(_start, order.key))
@@ -75,7 +75,7 @@ def order_stop(store: KvStore, order: StopKey) -> Done:
 
 
 def tidy_stops(store: KvStore) -> None:
-    """Drop the stops whose time is over, and shut again what an older version has given new numbers."""
+    """Delete expired stops, and mask again any limits that an older version has overwritten."""
     _rewrite(store, lambda found: (_change(found, _holding(found.notes[1], found.now_ms)), Done()))
 
 
@@ -89,7 +89,7 @@ def _holding(notes: Sequence[KvEntry], now_ms: int) -> dict[str, KeyStop]:
 
 
 def _stop(order: StopKey, found: Found) -> tuple[Change | None, Done]:
-    """It moves the leader's guard, too: what that has decided and not written yet lets nobody in."""
+    """Build a stop. It also updates the leader's guard, which voids admissions that are decided but not written."""
     now_ms, until_ms = found.now_ms, order.until_ms
     if until_ms is not None and until_ms <= now_ms:
         raise InvalidArgument(f"the stop would have ended {span(now_ms - until_ms)} ago: name a time that is to come")
@@ -116,7 +116,7 @@ def _start(key: str, found: Found) -> tuple[Change | None, Done]:
 
 
 def _change(found: Found, stops: Mapping[str, KeyStop], *puts: Put) -> Change | None:
-    """What leaves these stops alone, and the numbers shut that they cover; None: it is so."""
+    """Return the change that keeps only these stops and masks the limits that they cover, or None if none is needed."""
     guard, kept, limits = found.notes
     writes: list[Put | Drop] = [*puts, *(Drop(STOP, note.id) for note in kept if note.id not in stops)]
     expects = [hold_guard(STOPS, guard)]
@@ -132,9 +132,9 @@ def _change(found: Found, stops: Mapping[str, KeyStop], *puts: Put) -> Change | 
 
 
 def _take_leaves(store: KvStore, stop: KeyStop) -> None:
-    """No node starts a job that holds the key, of whatever version it and its leader are.
+    """Revoke the start permits under a stopped key, so that nodes and leaders of any version start none of its jobs.
 
-    Where a note is written meanwhile, a node has taken its leave, or the leader has.
+    A concurrent write to an entry means that a node or the leader has already taken that permit.
     """
     (notes,) = store.notes([InList(HOLDS)]).notes
     covered = {about for about in {note.data for note in notes} if any(map(stop.covers, about_of(about).keys))}

@@ -40,7 +40,7 @@ class Piece(NamedTuple):
     """One value of a job's stream, or a rollback.
 
     Attributes:
-        id: Its position. Give it to `queue.stream(after=)` to resume behind this piece.
+        id: Its position. Give it to `queue.stream(after=)` to resume after this piece.
         step: The name of the step that emitted it; None outside steps.
         value: What the job emitted; None in a rollback.
         rollback: The step's attempt has failed: drop all earlier pieces with this `step`.
@@ -60,7 +60,7 @@ class Entry(NamedTuple):
 
     @property
     def size_bytes(self) -> int:
-        """What it counts towards the limits."""
+        """The size that counts towards the limits."""
         return _ENTRY_BYTES + len(self.step or "") + len(self.data or b"")
 
 
@@ -68,8 +68,8 @@ class Head(NamedTuple):
     """The end of a stream.
 
     Attributes:
-        checksum: Of the last chunk, and through that of all before it.
-        open_steps: Those with pieces that may still be rolled back.
+        checksum: The last chunk's checksum, which also covers all earlier chunks.
+        open_steps: The steps whose pieces may still be rolled back.
     """
 
     chunks: int = 0
@@ -114,7 +114,7 @@ def entry_of(step: str | None, value: object) -> Entry:
 
 
 def append(head: Head, entries: Iterable[Entry], token: Token, is_stored: Callable[[str], bool]) -> list[Chunk]:
-    """Return the chunks that add these entries, but for rollbacks of nothing and pieces beyond the limit."""
+    """Return the chunks that append these entries, omitting empty rollbacks and pieces beyond the limit."""
     open_steps = dict.fromkeys(step for step in head.open_steps if step is None or not is_stored(step))
     chunks: list[Chunk] = []
     taken: list[Entry] = []
@@ -157,7 +157,7 @@ class Cursor:
     """The position of one reader."""
 
     def __init__(self, job_id: str, after: object = None) -> None:
-        """Stand behind the piece with this id, or at the start. Raises InvalidArgument."""
+        """Start after the piece with this id, or at the beginning. Raises InvalidArgument."""
         self.job_id = job_id
         self._head = Head()
         self._next = self._skip = 0
@@ -169,7 +169,7 @@ class Cursor:
 
     @property
     def is_behind(self) -> bool:
-        """Whether the last read has left chunks unread."""
+        """True if the last read left chunks unread."""
         return self._next < self._head.chunks
 
     def note_ids(self) -> list[str]:
@@ -180,7 +180,7 @@ class Cursor:
         return [head_id, *(f"{head_id} {self._next + number}" for number in range(max(0, count) + 2))]
 
     def advance(self, notes: Mapping[str, bytes]) -> list[Piece]:
-        """Return the pieces in the notes of `note_ids`, and move behind them. Raises StreamReset and CodecError."""
+        """Return the pieces in the entries of `note_ids`, and move past them. Raises StreamReset and CodecError."""
         head_id, *chunk_ids = self.note_ids()
         self._head, pieces = head_in(notes.get(head_id)), list[Piece]()
         for chunk_id in chunk_ids[: max(0, self._head.chunks - self._next)]:

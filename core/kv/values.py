@@ -1,4 +1,4 @@
-"""Notes, and what is asked and ordered of them. A store knows the meaning of no kind."""
+"""Key-value entries, and the queries and changes on them. Stores do not interpret any kind of entry."""
 
 from __future__ import annotations
 
@@ -11,21 +11,20 @@ if TYPE_CHECKING:
     from callboard.core.records import JobChange, JobState, NewJob, Token
 
 ABSENT: Final = 0
-"""The version of a note that is not there."""
+"""The version of an entry that does not exist."""
 NUMBER_MAX: Final = (1 << 53) - 1
-"""Of versions and places, and of places below zero: Lua counts exactly up to here."""
+"""The largest magnitude of versions and positions: Lua's integers are exact up to here."""
 KIND_MAX: Final = 32
 LINE_MAX: Final = 320
 ID_MAX: Final = 400
-"""Characters; a line of jobs is no longer. Together they fit into one index of MariaDB."""
+"""Maximum lengths in characters, which together fit one MariaDB index. LINE_MAX also covers jobs' wait lists."""
 
 
 class KvEntry(NamedTuple):
-    """A row beside the jobs. Its kind and id name it; it stands in a line of its kind, at a place.
+    """A key-value entry, identified by kind and id. It has a position (`place`) in one list (`line`) of its kind.
 
     Attributes:
-        version: another one after each write, and never one that it had, even if it was dropped meanwhile. Versions
-            have no order.
+        version: A value that changes with each write and never repeats, even after a deletion. Versions are unordered.
     """
 
     id: str
@@ -39,18 +38,18 @@ class KvEntry(NamedTuple):
 
 
 class ByIds(NamedTuple):
-    """Notes by id, in any order, each once; those that are not there are left out."""
+    """A query for entries by id. It returns each existing one once, in any order."""
 
     kind: str
     ids: Sequence[str]
 
 
 class InList(NamedTuple):
-    """The first notes of a line, by place and then by id.
+    """A query for the first entries of a list, by position and then by id.
 
     Attributes:
-        first: the lowest place that counts.
-        last: the highest one; None: the store's time, so these are the notes that are due.
+        first: The lowest position to include.
+        last: The highest position to include. None means the store's time, which selects the entries that are due.
     """
 
     kind: str
@@ -64,13 +63,13 @@ Ask = ByIds | InList
 
 
 class Found(NamedTuple):
-    """What one read found.
+    """The result of one read.
 
     Attributes:
-        now_ms: the store's time.
-        notes: for each that was asked for.
-        news: oldest first. What a workflow's job returned is not among their data: see `AckChanges`.
-        lengths: by line; no line is empty.
+        now_ms: The store's time.
+        notes: The entries for each query.
+        news: The head of the change feed, oldest first, without the results of workflows' jobs: see `AckChanges`.
+        lengths: The length of each non-empty list.
     """
 
     now_ms: int
@@ -83,10 +82,10 @@ class Found(NamedTuple):
 
 
 class Expect(NamedTuple):
-    """A condition: the note has this version, or with ABSENT it is not there.
+    """A condition that an entry has this version or, with ABSENT, does not exist.
 
     Attributes:
-        unexpired: and its place is an instant that the store's time has not reached.
+        unexpired: Also require that its position is a time that the store's clock has not reached.
     """
 
     kind: str
@@ -96,17 +95,17 @@ class Expect(NamedTuple):
 
 
 class AckChanges(NamedTuple):
-    """Data that the store has already, and that need not travel: those of news which the change hears."""
+    """A reference to the data of a change feed item that the change acknowledges. It saves sending the data back."""
 
     n: int
 
 
 class Put(NamedTuple):
-    """Write a note.
+    """A write of an entry.
 
     Attributes:
-        data: None: they stay, and only a note that is there is moved.
-        from_now: the place is the store's time, and so many ms.
+        data: The new data. None keeps the data, and only moves an existing entry.
+        from_now: `place` is an offset in milliseconds from the store's time.
     """
 
     kind: str
@@ -118,17 +117,17 @@ class Put(NamedTuple):
 
 
 class Drop(NamedTuple):
-    """Remove a note, if it is there."""
+    """A deletion of an entry, if it exists."""
 
     kind: str
     id: str
 
 
 class Sweep(NamedTuple):
-    """Remove the notes of a line up to a place, before the act's other writes.
+    """A deletion of a list's entries up to a position. It precedes the transaction's other writes.
 
     Attributes:
-        prefix: of all lines that begin so.
+        prefix: Apply it to all lists whose names start with `line`.
     """
 
     kind: str
@@ -138,14 +137,15 @@ class Sweep(NamedTuple):
 
 
 class Move(NamedTuple):
-    """An event of the lifecycle for a job that does not run. Nothing happens where the table has no such row.
+    """A lifecycle event for a job that is not running. It has no effect if the lifecycle has no such transition.
 
     Attributes:
-        error: msgpack of an ErrorRecord, for events that set one.
-        needed: if nothing would happen, the whole change is left out.
-        stops: the node of a job that runs is asked to stop it.
-        leaves: for LET_IN and STAND_BACK of a job that is waiting: nothing happens unless it stands in this line.
-        line, place: where STAND_BACK puts it. For LET_IN, a place is the past instant since which it counts as due.
+        error: An encoded ErrorRecord, for events that set one.
+        needed: Skip the whole change if this move would have no effect.
+        stops: If the job is running, ask its node to stop it.
+        leaves: For LET_IN and STAND_BACK of a waiting job, the wait list that it must be in.
+        line: The target list of STAND_BACK.
+        place: The target position of STAND_BACK. For LET_IN, the past time from which the job counts as due.
     """
 
     job_id: str
@@ -160,20 +160,20 @@ class Move(NamedTuple):
 
 
 class Change(NamedTuple):
-    """What is carried out whole, if all its conditions hold, or not at all.
+    """An atomic change, which is applied only if all its conditions hold.
 
     Attributes:
-        writes: in any order.
-        expects: conditions.
-        hears: numbers of news, which are over with it. A condition: all are there.
-        moves: of jobs.
-        tells: news for the leader: an id, a state, data.
-        jobs: are pushed, as by `push`.
-        fresh: the act raises Conflict where the store knows one of the jobs that it pushes.
-        run: a condition: the job of this id runs, under this token. Notes that go with that job may be put.
-        unless_news_of: a condition: of this workflow there are no news but those that it hears.
-        owner: a condition: the store has the job of this id, in whatever state. Notes that go with it may be put.
-        rings: topics, see `JobStore.listen`.
+        writes: Writes and deletions, in any order.
+        expects: Conditions on entries.
+        hears: The numbers of change feed items to acknowledge and remove. It is a condition that all exist.
+        moves: Lifecycle events for jobs.
+        tells: Items to append to the change feed, as (id, state, data).
+        jobs: Jobs to enqueue, as by `push`.
+        fresh: Raise Conflict if the store already knows one of `jobs`.
+        run: A condition that this job is running with this token. It allows writing entries that the job owns.
+        unless_news_of: A condition that the change feed has no items for this workflow besides `hears`.
+        owner: A condition that this job exists, in any state. It allows writing entries that the job owns.
+        rings: Topics to notify; see `JobStore.listen`.
     """
 
     writes: Sequence[Put | Drop | Sweep] = ()
@@ -190,13 +190,13 @@ class Change(NamedTuple):
 
 
 class WriteResult(NamedTuple):
-    """What an act did.
+    """The result of one write transaction.
 
     Attributes:
-        done: for each change, whether it was carried out.
-        version: of each note that it has put.
-        now_ms: the store's time.
-        ready: jobs that its moves made ready.
+        done: For each change, True if it was applied.
+        version: The new version of every entry that it wrote.
+        now_ms: The store's time.
+        ready: The number of jobs that its moves made ready.
     """
 
     done: tuple[bool, ...]

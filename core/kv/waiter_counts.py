@@ -1,4 +1,7 @@
-"""The leader's count of who waits for which key, where they are too many for a reader. Nothing is decided by it."""
+"""The leader's count of waiting jobs by key, used when there are too many for a reader to count.
+
+It is informational.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +22,14 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import KvEntry
 
 CENSUS: Final = "census"
-"""One note, whose place is when it was counted."""
+"""The kind of the single entry. Its position is the time of the count."""
 _NOW: Final = "now"
 _MAX_BYTES: Final = 1 << 20
 ASK_CENSUS: Final = ByIds(CENSUS, (_NOW,))
 
 
 def put_census(crowds: Sequence[WaiterGroup], tenants: Sequence[TenantWait], now_ms: int) -> Put:
-    """The note of who waits now."""
+    """Return the write of the current counts."""
     rows = [[one.name, one.jobs, one.keys, dict(one.lines)] for one in crowds]
     whose = [[one.name, one.jobs, [list(part) for part in one.parts]] for one in tenants]
     return Put(CENSUS, _NOW, encode([rows, whose], max_bytes=_MAX_BYTES, what="the count of who waits"), place=now_ms)
@@ -45,7 +48,7 @@ def tenants_in(note: KvEntry) -> tuple[TenantWait, ...] | None:
 
 
 def census_in(note: KvEntry) -> tuple[WaiterGroup, ...] | None:
-    """None where it can't be read."""
+    """Return the counts by key, or None if they can't be read."""
     match _decoded(note):
         case [list(rows), *_]:
             crowds = [crowd for row in rows if (crowd := _crowd(row)) is not None]

@@ -1,4 +1,8 @@
-"""Reads what waits in each queue, by the fronts of the lines: as many rows behind a million jobs as behind 10,000."""
+"""Reads of the jobs that wait in each queue and for each key.
+
+Only the heads of wait lists are read, so a million jobs cost as many rows as 10,000. Up to `WAITING_MAX` jobs, the
+lists of keys are counted on demand. Beyond that the leader's count is used, which is seconds old.
+"""
 
 from __future__ import annotations
 
@@ -31,42 +35,39 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord, KeyRow, QueueCounts, WaitingCount
 
 NAMED_MAX: Final = 1_000
-"""Keys and families with numbers that are read without being asked for."""
+"""The maximum number of keys and key prefixes with limits that are read without being named."""
 CENSUS_OLD_MS: Final = 150_000
-"""A leader counts once a minute at least: an older count is of one that leads no more."""
+"""The age at which a count is taken to be a former leader's. A leader counts at least once a minute."""
 _ROWS: Final = 1_000
-"""Jobs that are looked at, of all lines together; but some of each."""
+"""The number of jobs sampled from all lists together. Each list still gets a few."""
 _SOME: Final = 3
 _FIRST: Final = 20
 _ALL_KEYS: Final = InList(LIMIT, limit=NAMED_MAX), InList(STOP, limit=STOPS_MAX)
 LINES_MAX: Final = 100
-"""Lines of keys and tenants whose fronts are read: the longest."""
+"""The number of wait lists of keys and tenants whose heads are read, longest first."""
 _GATED_MAX: Final = 1_000
-"""Jobs of all these fronts together."""
+"""The total number of jobs read from those heads."""
 _FRONT: Final = 5
 _PROBES_MAX: Final = 20
-"""Reads for one line, or for one priority of a queue, each."""
+"""The maximum number of probes, each of which reads one list or one priority of a queue."""
 _UNSEEN_MAX: Final = 3
-"""Queues that are searched for, as none of their jobs stands in a front."""
+"""The maximum number of queues that are searched because none of their jobs is at the head of a list."""
 
 
-# Who waits for which key. It reads no more of a million jobs than of 10,000.
-#
-# Up to `WAITING_MAX` jobs the lines are counted now. Beyond that the leader's count is taken, which is seconds old.
 
 
 class KeyWaits(NamedTuple):
-    """Who waits for a key.
+    """The jobs that wait for keys.
 
     Attributes:
-        keys: those that have numbers or a stop.
-        crowds: by key or family.
-        fronts: the first jobs of the lines that the crowds name.
-        since_ms: by crowd, of the job among these that has waited longest.
-        own: as it was asked for.
-        counted_ms: when the leader counted them; None: they were counted now.
-        at_least: there are more: they are too many to count, and no leader of this version has.
-        tenants: whose jobs wait, for a key or for their turn; None: the leader counts, and its version not these.
+        keys: The keys with limits or a stop.
+        crowds: The waiting jobs, grouped by key or key prefix.
+        fronts: The first jobs of those groups' wait lists.
+        since_ms: For each group, the start of the longest wait among those jobs.
+        own: The argument of `key_waits`.
+        counted_ms: The time of the leader's count, or None if they were counted now.
+        at_least: The counts are lower bounds: there are too many jobs, and no leader of this version has counted them.
+        tenants: The tenants whose jobs wait for a key or their turn. None if the leader's version does not count them.
     """
 
     keys: Keys
@@ -80,11 +81,11 @@ class KeyWaits(NamedTuple):
 
 
 def key_waits(store: JobStore, own: str = "") -> KeyWaits:
-    """Read who waits: two calls where nobody does, else up to six. Raises StoreUnavailable.
+    """Read the jobs that wait for keys, in two requests if there are none, else up to six. Raises StoreUnavailable.
 
     Args:
-        store: the cluster's.
-        own: a key or family that is counted by itself, unless the leader counts.
+        store: The cluster's store.
+        own: A key or key prefix to count separately, unless the leader's count is used.
     """
     total = sum(one.lines for one in store.waiting())
     many = total >= WAITING_MAX
@@ -104,7 +105,7 @@ def key_waits(store: JobStore, own: str = "") -> KeyWaits:
 
 
 def read_keys(store: KvStore, keys: Iterable[str], named: Sequence[KeyRow] | None = None) -> Keys:
-    """These keys with what they have spent, and all that have numbers or a stop; `named`: those, as they were read."""
+    """Read these keys with their usage, and all keys with limits or a stop, unless `named` already has those."""
     own = sorted(set(keys))
     families = sorted({f"{key[:at + 1]}*" for key in own for at, letter in enumerate(key) if letter == ":"})
     asks: list[Ask] = [ByIds(kind, [*own, *families][:PAGE_MAX]) for kind in (LIMIT, SPENT, STOP)]
@@ -114,7 +115,7 @@ def read_keys(store: KvStore, keys: Iterable[str], named: Sequence[KeyRow] | Non
 
 
 def _some_lengths(store: JobStore, named: Sequence[KeyRow]) -> dict[str, int]:
-    """Of the first lines and of those of stopped and other named keys, as far as one read of each tells."""
+    """Return lower bounds, from one read each, for the first lists and those of stopped or configured keys."""
     first = [job.line for job in store.in_order(JobState.WAITING, None, _FIRST).jobs if job.line.startswith(FOR_GATE)]
     own = [KEY + row.key for row in sorted(named, key=lambda row: row.stop is None) if not row.key.endswith("*")]
     lines = list(dict.fromkeys([*first, *own[:CROWDS_MAX]]))
@@ -124,7 +125,7 @@ def _some_lengths(store: JobStore, named: Sequence[KeyRow]) -> dict[str, int]:
 
 
 def _fronts(store: JobStore, crowds: Sequence[WaiterGroup]) -> dict[str, Sequence[Waiter]]:
-    """Short lines are read whole, and leave their share to the long ones."""
+    """Read the heads of the groups' lists. Short lists are read whole, and leave their share to the long ones."""
     lines = sorted((length, line) for crowd in crowds for line, length in crowd.lines)
     asks: list[ListHead] = []
     left = _ROWS
@@ -135,7 +136,10 @@ def _fronts(store: JobStore, crowds: Sequence[WaiterGroup]) -> dict[str, Sequenc
 
 
 def _since_ms(store: JobStore, crowds: Sequence[WaiterGroup], fronts: Mapping[str, Sequence[Waiter]]) -> dict[str, int]:
-    """The place of one that was let in and had to stand back has no time: the first such one of each crowd is read."""
+    """Return the start of each group's longest wait.
+
+    The position of a job that was admitted and then put back holds no time, so each group's first such job is read.
+    """
     seen = {crowd.name: [one for line, _ in crowd.lines for one in fronts[line]] for crowd in crowds}
     back = [job_id for some in seen.values() for job_id in [one.id for one in some if not asked_ms_of(one.place)][:1]]
     began_ms = {job.id: max(job.pushed_ms, job.assigned_ms or 0) for job in (store.records(back) if back else ())}
@@ -146,16 +150,16 @@ def _since_ms(store: JobStore, crowds: Sequence[WaiterGroup], fronts: Mapping[st
 
 def read_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int,
                counted: Sequence[WaitingCount] | None = None) -> dict[str, Waits]:
-    """Of each queue in which something waits for something else than its time. Raises StoreUnavailable.
+    """Return the waits of each queue whose jobs wait for anything but their due time. Raises StoreUnavailable.
 
     Nothing is read while nothing waits. Ages count from when a job could have begun, whatever its queue's opening
     hours: see `within_hours`.
 
     Args:
-        store: to read.
-        counts: of all queues.
-        now_ms: the store's clock.
-        counted: what `store.waiting()` said, if somebody has asked.
+        store: The store to read.
+        counts: The counts of all queues.
+        now_ms: The store's time.
+        counted: The result of `store.waiting()`, if the caller has it.
     """
     if counted is None:
         counted = store.waiting() if any(one.delayed for one in counts) else ()
@@ -183,14 +187,14 @@ def read_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int,
 
 
 def _longest(store: JobStore) -> tuple[list[str], int | None]:
-    """Lines of keys and tenants, and the length of GATE_LATER. A SQL store counts each job for that."""
+    """Return the longest lists of keys and tenants, and the length of GATE_LATER. A SQL store counts each job."""
     lengths = dict(store.lines([], lengths_of=FOR_GATE).lengths)
     later = lengths.pop(GATE_LATER, 0)
     return sorted(lengths, key=lambda line: -lengths[line])[:LINES_MAX], later
 
 
 def _probed(store: JobStore, counts: Iterable[QueueCounts]) -> tuple[list[str], int | None]:
-    """The same where too many wait for that: the first lines one by one, and those whose names can be told."""
+    """Find lists without counting, when too many jobs wait: probe the first ones, and add predictable names."""
     found: list[str] = []
     mark = None
     for _ in range(_PROBES_MAX):
@@ -207,7 +211,7 @@ def _probed(store: JobStore, counts: Iterable[QueueCounts]) -> tuple[list[str], 
 
 def _passed_over(store: JobStore, counts: Iterable[QueueCounts], fronts: Mapping[str, Sequence[Waiter]], now_ms: int,
                  ) -> Iterator[JobRecord]:
-    """The first job of each lower priority, in the longest queues: it may have waited longer than the next in line."""
+    """Yield the first job of each lower priority in the longest queues. It may have waited longer than the head."""
     longest = sorted((one for one in counts if one.ready > _FRONT), key=lambda one: -one.ready)[:_PROBES_MAX]
     heads = [(one.queue, front[0].place - front[0].due_ms) for one in longest if (front := fronts[one.queue])]
     for _ in range(2 * _PROBES_MAX):
@@ -222,7 +226,7 @@ def _passed_over(store: JobStore, counts: Iterable[QueueCounts], fronts: Mapping
 
 def _unseen(store: JobStore, counts: Iterable[QueueCounts], counted: Sequence[WaitingCount],
             fronts: Mapping[str, Sequence[Waiter]]) -> list[JobRecord]:
-    """A job of queues whose jobs all stand far back, in lines that they share with other queues."""
+    """Return one job for each queue whose jobs are all far back in lists shared with other queues."""
     seen = {one.queue for line, front in fronts.items() if line.startswith(FOR_GATE) for one in front}
     wanted = [one.queue for one in counted if one.lines]
     if is_cut(one.lines for one in counted):

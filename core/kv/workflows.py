@@ -85,15 +85,15 @@ class FlowStore(KvStore, Protocol):
             job_id: The running job.
             token: Its fencing token.
             jobs: The jobs to push.
-            data: The output of `core.workflows.flows.pack_addition`.
+            data: The output of `core.workflows.progress.pack_addition`.
             fresh: Require all ids to be new. Otherwise jobs with known ids are left unchanged.
 
         Returns:
             False where the token is not the job's any more, or it does not run: nothing was written.
 
         Raises:
-            QueueFull: Raised when a bound is reached; nothing was written.
-            Conflict: Raised when it is to be fresh, and the store knows one of the ids; nothing was written.
+            QueueFull: A bound is reached; nothing was written.
+            Conflict: It is to be fresh, and the store knows one of the ids; nothing was written.
         """
         change = Change(jobs=jobs, fresh=fresh, run=(job_id, token), tells=[(job_id, JobState.RUNNING, data)])
         try:
@@ -104,7 +104,7 @@ class FlowStore(KvStore, Protocol):
     def step_results(self, step_id: str) -> Mapping[int, bytes]:
         """Return the results of the completed jobs of a step, `FLOW~step`. Empty bytes mean no result.
 
-        They are keyed by index, which is `core.storing.ids.LONE` in a single-job step.
+        They are keyed by index, which is `core.storage.ids.LONE` in a single-job step.
         """
         (results,) = self.notes([InList(RESULT, step_id)]).notes
         return {note.place: note.data for note in results}

@@ -52,7 +52,7 @@ def encode_message(value: Message, *, max_bytes: int = FRAME_MAX_BYTES) -> bytes
     """Encode a message as msgpack.
 
     Raises:
-        PayloadTooLarge: Raised when it exceeds max_bytes.
+        PayloadTooLarge: It exceeds max_bytes.
     """
     fields = msgspec.to_builtins(value, builtin_types=(bytes,))
     return encode([_tag_of[type(value)], fields], max_bytes=max_bytes, what=type(value).__name__)

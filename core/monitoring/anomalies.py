@@ -1,4 +1,4 @@
-"""Detection of anomalies ("troubles") in the history, by comparing each time step with those before it."""
+"""Detection of anomalies in the history, by comparing each time step with those before it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rollups ("stretches"): the cluster's statistics for one or more minutes, built from minute reports and encoded."""
+"""Rollups: the cluster's statistics for one or more minutes, built from minute reports and encoded."""
 
 from __future__ import annotations
 

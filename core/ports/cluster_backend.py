@@ -86,7 +86,7 @@ class ClusterBackend(Protocol):
         """Send to every subscriber, the sender's own too (64 KiB at most); `characteristics` says what may be lost.
 
         Raises:
-            PayloadTooLarge: Raised when it is longer.
+            PayloadTooLarge: It is longer.
         """
         ...
 

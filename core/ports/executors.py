@@ -116,7 +116,7 @@ class ExecutorHost(Protocol):
         """Start the template and wait until it has imported the app.
 
         Raises:
-            AppImportFailed: Raised when the app can't be imported; the message carries its traceback's last lines.
+            AppImportFailed: The app can't be imported; the message carries its traceback's last lines.
         """
         ...
 

@@ -74,8 +74,8 @@ class OperatorStore(QueueStore, Protocol):
         It does not expire any more. A unique key that is held until the job is done is taken again; others are not.
 
         Raises:
-            NotFound: Raised when no failed job has that id.
-            Conflict: Raised when the token is another, or the key that it takes again is another job's.
+            NotFound: No failed job has that id.
+            Conflict: The token is another, or the key that it takes again is another job's.
         """
         ...
 
@@ -122,7 +122,7 @@ class OperatorStore(QueueStore, Protocol):
         ...
 
     def set_draining(self, node: str, *, draining: bool) -> None:
-        """Start or stop draining a node by name, by writing or deleting the entry `core.notes.slots.draining_put`.
+        """Start or stop draining a node by name, by writing or deleting the entry `core.kv.slots.draining_put`.
 
         Unlike a plain key-value write, this waits for an assignment to that node that is under way, and notifies the
         nodes and the leader.

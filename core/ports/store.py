@@ -54,8 +54,8 @@ class Producer(Protocol):
         marked running at once and sent to its node.
 
         Raises:
-            QueueFull: Raised when a bound is reached; nothing was written.
-            PushOutcomeUnknown: Raised when the jobs were sent and no reply came.
+            QueueFull: A bound is reached; nothing was written.
+            PushOutcomeUnknown: The jobs were sent and no reply came.
         """
         ...
 
@@ -70,7 +70,7 @@ class LeaderStore(Protocol):
         """Raise the epoch and record the owner; idempotent for the same claim. Durable when it returns.
 
         Raises:
-            TermRefused: Raised when the term's number is lower than the last of the same backend (or equal, with
+            TermRefused: The term's number is lower than the last of the same backend (or equal, with
                 another owner), or the cluster id or backend is another than the store's.
         """
         ...
@@ -97,7 +97,7 @@ class LeaderStore(Protocol):
 
         Unroutable jobs, whose wait list the plan must name, go in push order and always to `assigned`. The other jobs
         for `take_for` go straight to `running` and are returned. One call returns at most
-        `core.running.prefetch.TAKE_MAX_BYTES` of arguments, plus the job that crosses that limit; the rest stay ready.
+        `core.execution.prefetch.TAKE_MAX_BYTES` of arguments, plus the job that crosses that limit; the rest stay ready.
         A store that rewrites arguments at each move applies this limit to other sessions too.
 
         After a plan that assigned nothing, including an empty one, the leader is waiting. It is notified once, when a
@@ -107,9 +107,9 @@ class LeaderStore(Protocol):
 
         Such a plan may set direct-dispatch rules (`standing`), which replace the previous ones. They end when the wait
         does: on a notification, an assignment or a new epoch. None is set while a job waits to run alone. A push of a
-        single job that `core.leading.standing.may_be_given` follows its queue's rule, with a new token of this epoch,
+        single job that `core.leader.direct_dispatch.may_be_given` follows its queue's rule, with a new token of this epoch,
         only if `assign` would give the job to that pool, the pool holds fewer than `most` jobs, the queue has no ready
-        job, and the node sends heartbeats (`core.leading.standing.beats`) and is listening (see `hear`).
+        job, and the node sends heartbeats (`core.leader.direct_dispatch.beats`) and is listening (see `hear`).
         """
         ...
 
@@ -152,7 +152,7 @@ class NodeStore(Protocol):
         `known` has the names of the jobs that its app defines. Only 4,000 are recorded.
 
         Raises:
-            Conflict: Raised when a live session of the same node name has another boot id; the message says so.
+            Conflict: A live session of the same node name has another boot id; the message says so.
         """
         ...
 
@@ -160,7 +160,7 @@ class NodeStore(Protocol):
         """Record a heartbeat: increment the session's counter and replace its pool reports.
 
         Raises:
-            SessionEnded: Raised when the leader ended it.
+            SessionEnded: The leader ended it.
         """
         ...
 
@@ -183,7 +183,7 @@ class NodeStore(Protocol):
         from a lost reply. The size limit of `assign` applies; the rest stay assigned.
 
         Raises:
-            SessionEnded: Raised when the session has ended; nothing was moved.
+            SessionEnded: The session has ended; nothing was moved.
         """
         ...
 
@@ -220,7 +220,7 @@ class StoreOperations(
     def listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
         """Call `callback` from a store thread on each notification of `topic`: "leader", "session-<id>" or "nodes".
 
-        "due" is notified by the writer of a job that is due soon (`core.leading.due`), not by the store. Notifications
+        "due" is notified by the writer of a job that is due soon (`core.leader.due`), not by the store. Notifications
         may be late, duplicated or lost, so a slow poll backs them up.
         """
         ...

@@ -1,4 +1,4 @@
-"""Records for admission control ("gates"): concurrency limits, rate limits and tenant fairness."""
+"""Records for admission control: concurrency limits, rate limits and tenant fairness."""
 
 from typing import NamedTuple
 

@@ -1,4 +1,4 @@
-"""Groups of jobs: a batch stored in one row ("pack"), an assignment ("hand"), and a range of jobs ("run").
+"""Groups of jobs: a batch stored in one row, an assignment, and a range of jobs.
 
 The jobs of a batch differ only in their bodies. Their ids, refs and tokens are consecutive, so each of these records
 names its first job, and is equivalent to the single jobs that it expands to.
@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class NewBatch(NamedTuple):
-    """A batch of two or more new jobs for one row; see `core.storing.packs.packable`.
+    """A batch of two or more new jobs for one row; see `core.storage.batches.packable`.
 
     Attributes:
         job: The first job. Its id is the first with a new prefix (`core/storage/ids.py`).

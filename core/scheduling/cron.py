@@ -186,7 +186,7 @@ def next_after(cron: CronExpression, after_ms: int) -> int | None:
     None also for an instant before 1970 or too close to the year 9999.
 
     Raises:
-        InvalidSchedule: Raised when the value was not made by `parse` and is wrong.
+        InvalidSchedule: The value was not made by `parse` and is wrong.
     """
     if not 0 <= after_ms <= _LATEST_MS:
         return None

@@ -64,7 +64,7 @@ def check_policy(missed: str) -> str:
     """Validate a policy for missed ticks.
 
     Raises:
-        InvalidSchedule: Raised when it is not "skip", "once" or "all".
+        InvalidSchedule: It is not "skip", "once" or "all".
     """
     if missed not in DEFAULT_WINDOW_S:
         hint = did_you_mean(missed, DEFAULT_WINDOW_S)

@@ -1,1 +1,1 @@
-"""What all stores go by: order, time, retention, and how data are sealed."""
+"""Rules that all stores share: ordering, time, retention and encryption."""

@@ -1,4 +1,4 @@
-"""Hands and tokens: a run that an assign gives to a pool has a number, and each job's token is made of that."""
+"""Assignments and tokens. Each range of jobs assigned to a pool has a number, from which its jobs' tokens derive."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ if TYPE_CHECKING:
     from callboard.core.records import TakenJob
 
 HAND_PLACES: Final = PACK_PLACES
-"""Jobs that a hand can have. A token's `seq` may be more than Lua counts exactly: so stores keep hand and place."""
+"""The most jobs in an assignment. A token's `seq` may exceed Lua's exact integers, so stores keep its two parts."""
 
 
 def token_of(epoch: int, hand: int, place: int = 0) -> Token:
-    """That of a hand's job, by its place in its pack."""
+    """Return the token of an assigned job, given its position in its batch."""
     return Token(epoch, hand * HAND_PLACES + place)
 
 
 def parts_of(token: Token) -> tuple[int, int, int]:
-    """Epoch, hand and place."""
+    """Split a token into epoch, assignment number and position."""
     return token.epoch, *divmod(token.seq, HAND_PLACES)
 
 
 def hands_of(jobs: Iterable[TakenJob]) -> list[AssignedRange]:
-    """Single jobs as hands, in their order: those that can be are together."""
+    """Group consecutive jobs into ranges where possible, keeping their order."""
     found: list[tuple[TakenJob, list[bytes]]] = []
     last: TakenJob | None = None
     for job in jobs:
@@ -53,5 +53,5 @@ def _follows(before: TakenJob, job: TakenJob) -> bool:
 
 
 def body_bytes(hands: Iterable[AssignedRange]) -> int:
-    """Of all their jobs."""
+    """Return the total size of the assigned jobs' bodies."""
     return sum(sum(map(len, hand.bodies)) for hand in hands)

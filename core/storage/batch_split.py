@@ -1,4 +1,4 @@
-"""Where the jobs of a push are cut into packs. Their order stays, so only neighbours share one."""
+"""Splitting of a push into job batches. The order is preserved, so only adjacent jobs share a batch."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ if TYPE_CHECKING:
 
 
 def cut_into_packs(kinds: Iterable[object], sizes_bytes: Sequence[int]) -> list[int]:
-    """How many jobs each pack has, in their order; 1 for a job that stays alone.
+    """Return the number of jobs in each batch, in order; 1 for a job that is stored alone.
 
     Args:
-        kinds: one for each job: equal for those that differ only in their bodies, None for one that is not `packable`.
-        sizes_bytes: of their bodies.
+        kinds: A value for each job: equal for jobs that differ only in their bodies, None if it is not `packable`.
+        sizes_bytes: The size of each job's body.
     """
     packs: list[int] = []
     start = 0
@@ -30,7 +30,7 @@ def cut_into_packs(kinds: Iterable[object], sizes_bytes: Sequence[int]) -> list[
 
 def _cut_alike(sizes_bytes: Sequence[int]) -> list[int]:
     if len(sizes_bytes) <= PACK_PLACES and sum(sizes_bytes) <= PACK_MAX_BYTES and max(sizes_bytes) <= SHARES_MAX_BYTES:
-        return [len(sizes_bytes)]  # what the loop finds, in a third of its time
+        return [len(sizes_bytes)]  # the loop's result, in a third of its time
     packs: list[int] = []
     room_bytes = -1
     for size_bytes in sizes_bytes:

@@ -1,4 +1,4 @@
-"""Packs: which jobs may share a row, how their bodies lie in it, and how each job has a number."""
+"""Job batches: the rules for sharing a row, the encoding of shared options and of bodies, and each job's number."""
 
 from __future__ import annotations
 
@@ -20,22 +20,22 @@ if TYPE_CHECKING:
 
 OPTIONS_MAX_BYTES: Final = 4_096
 SHARED: Final = tuple(field.name for field in fields(NewJob) if field.name not in {"id", "body", "unique"})
-"""The fields that jobs must have in common to be stored alike: all but each one's own."""
+"""The fields that must be equal for jobs to share a row."""
 shared_of: Final = attrgetter(*SHARED)
 PACK_MAX_BYTES: Final = 32 << 10
-"""Bodies of one pack, or results of one run, before they are sealed: who takes one job may have to read them all."""
+"""The most bytes of a batch's bodies or a range's results, before encryption. Fetching one job may read them all."""
 SHARES_MAX_BYTES: Final = 2 << 10
-"""A larger body has a pack of its own, a larger result a run of its own."""
+"""The size above which a body gets its own batch, and a result its own range."""
 PIECES_MAX_BYTES: Final = 0xFFFF
-"""What `join_pieces` can take."""
+"""The maximum total size for `join_pieces`."""
 
 
 class BatchOptions(NamedTuple):
-    """Stored as a list of msgpack in this order, which Lua can read too. A later version may add to its end.
+    """A batch's options, stored in this order as a msgpack list that Lua can read. Later versions may append fields.
 
     Attributes:
-        sealed_name: the name that its arguments are bound to, where that is not the job's: stores of earlier formats
-            had a `~` in front of some.
+        sealed_name: The name that the encrypted arguments are bound to, if it is not the job's. Earlier store formats
+            prefixed some names with `~`.
     """
 
     max_attempts: int | None = None
@@ -49,20 +49,20 @@ class BatchOptions(NamedTuple):
 
 
 def options_of(job: NewJob) -> BatchOptions:
-    """Those of a new job."""
+    """Return the batch options of a new job."""
     return BatchOptions(job.max_attempts, job.timeout_s, job.backoff, job.has_failed_hook, job.at_most_once,
                        round(job.result_ttl_s * 1000), job.unique_until)
 
 
 @lru_cache(maxsize=1024)
 def pack_options(options: BatchOptions) -> bytes:
-    """As they are stored."""
+    """Encode options for storage."""
     return msgpack.packb(options, use_bin_type=False)
 
 
 @lru_cache(maxsize=1024)
 def unpack_options(data: bytes) -> BatchOptions | None:
-    """What is stored; None where it is none of ours. Such a job must not run: it may be one that runs at most once."""
+    """Decode options, or return None if they are malformed. Such a job must not run, as it may be at_most_once."""
     if len(data) > OPTIONS_MAX_BYTES:
         return None
     try:
@@ -80,7 +80,7 @@ def unpack_options(data: bytes) -> BatchOptions | None:
 
 
 def _backoff(found: Any) -> Backoff | None:
-    """None, so that the queue's setting holds, where the numbers are none of ours."""
+    """Decode a backoff. Return None for invalid numbers, so that the queue's setting applies."""
     match found:
         case [float() | int() as base_s, float() | int() as factor, float() | int() as cap_s,
               float() | int() as jitter, *_]:
@@ -91,24 +91,24 @@ def _backoff(found: Any) -> Backoff | None:
 
 
 def packable(job: NewJob) -> bool:
-    """Whether jobs with these options may share a pack: nothing has to be done for each, while all goes well."""
+    """Return True if jobs with these options may share a batch: they need no individual handling while all goes well."""
     return job.unique is None and job.gate is None and not (job.waits or job.at_most_once or job.name == FLOW_NAME)
 
 
 def parts_in(jobs: Sequence[NewJob]) -> Sequence[NewJob | NewBatch]:
-    """The rows that a push of these is to write."""
+    """Return the rows that a push of these jobs writes."""
     return jobs.parts if isinstance(jobs, NewJobs) else jobs
 
 
 def firsts_in(jobs: Sequence[NewJob]) -> Sequence[NewJob]:
-    """One job of each row: for who asks about options only."""
+    """Return one job of each row, for callers that need only the options."""
     if not isinstance(jobs, NewJobs):
         return jobs
     return [part.job if isinstance(part, NewBatch) else part for part in jobs.parts]
 
 
 def ids_in(jobs: Sequence[NewJob]) -> list[str]:
-    """The ids of all."""
+    """Return the ids of all the jobs."""
     ids: list[str] = []
     for part in parts_in(jobs):
         if isinstance(part, NewBatch):
@@ -119,19 +119,19 @@ def ids_in(jobs: Sequence[NewJob]) -> list[str]:
 
 
 def ref_of(pack: int, place: int = 0) -> int:
-    """A job's number in a store of packs."""
+    """Return a job's number, from its batch and its position in it."""
     return pack * PACK_PLACES + place
 
 
 def place_of(ref: int) -> tuple[int, int]:
-    """Its pack, and its place there."""
+    """Split a job's number into its batch and its position."""
     return divmod(ref, PACK_PLACES)
 
 
 def join_pieces(pieces: Sequence[bytes]) -> bytes:
-    """Bodies of a pack, or results of a run, as one value. A single one is as it is.
+    """Join a batch's bodies, or a range's results, into one value. A single piece is stored unchanged.
 
-    Several begin with where each ends, counted from behind these numbers: two bytes for each, the low one first.
+    Several get a header with each piece's end offset, counted from the header's end, as two little-endian bytes.
     """
     if len(pieces) == 1:
         return pieces[0]
@@ -139,9 +139,9 @@ def join_pieces(pieces: Sequence[bytes]) -> bytes:
 
 
 def split_pieces(data: bytes, pieces: int, first: int = 0, till: int | None = None) -> tuple[bytes, ...] | None:
-    """Of a value with so many pieces, those from `first` up to `till`; None: it is damaged.
+    """Return the slice `first:till` of a value with `pieces` pieces, or None if it is damaged.
 
-    A value without any bytes was dropped: all its pieces are empty.
+    An empty value was dropped, so all its pieces are empty.
     """
     till = pieces if till is None else till
     if not 0 <= first < till <= pieces:
@@ -160,7 +160,7 @@ def split_pieces(data: bytes, pieces: int, first: int = 0, till: int | None = No
 
 
 def without_pieces(data: bytes, pieces: int, runs: Sequence[tuple[int, int]]) -> bytes:
-    """The value with these runs (first, till) empty; no bytes at all where nothing is left, or it is damaged."""
+    """Return the value with the given (first, till) ranges emptied; no bytes if nothing is left or it is damaged."""
     kept = list(split_pieces(data, pieces) or ())
     for first, till in runs:
         kept[first:till] = [b""] * len(kept[first:till])

@@ -1,8 +1,7 @@
-"""Which changes of jobs the leader hears of. The store writes such news in the act that changes the job.
+"""The change feed: job changes that the leader must see. The store records each in the transaction that makes it.
 
-What becomes of workflows (`core/workflows/progress.py`) and of jobs with keys (`core/limits/admission.py`) only the
-leader
-decides. Who joins a line to be let in is told as `core.limits.lines.Joined`.
+Only the leader advances workflows (`core/workflows/progress.py`) and admits jobs with keys
+(`core/limits/admission.py`). A job that joins a wait list for admission is reported as `core.limits.wait_lists.Joined`.
 """
 
 from __future__ import annotations
@@ -18,19 +17,19 @@ if TYPE_CHECKING:
     from callboard.core.records import JobChange
 
 GATE: Final = "~"
-"""Stands in front of a job's id in news for those who let in."""
+"""The prefix of a job's id in changes that are meant for admission control."""
 
 _OVER: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.CANCELLED, JobState.FORGOTTEN})
 
 
 def tells(job_id: str, was: JobState | None, to: JobState, *, flow: bool) -> bool:
-    """Whether the leader has to hear of this change: of what belongs to a workflow, that it is over, or is so no more.
+    """Return True if workflows need this change: a workflow is pushed, or it or one of its jobs ends or is revived.
 
     Args:
-        job_id: the job's.
-        was: its state before; None: it is being pushed.
-        to: its state now.
-        flow: it is a workflow's own job.
+        job_id: The job's id.
+        was: Its previous state, or None if it is being pushed.
+        to: Its new state.
+        flow: The job represents a workflow.
     """
     if was is None:
         return flow
@@ -38,19 +37,19 @@ def tells(job_id: str, was: JobState | None, to: JobState, *, flow: bool) -> boo
 
 
 def gate_tells(was: JobState | None, to: JobState, due_ms: int) -> bool:
-    """Whether who lets in has to hear of a gated job's change: it may need its keys no more.
+    """Return True if admission control needs this change of a limited job, which may no longer need its keys.
 
-    What waits on a shelf keeps them: it goes from there straight to a node. Of a job that was in a line nothing is
-    kept, but its end tells the leader to count again.
+    An unroutable job keeps its keys, since it goes straight to a node later. A job in a wait list holds nothing, but
+    its end makes the leader count again.
 
     Args:
-        was: its state before; None: it is being pushed.
-        to: its state now.
-        due_ms: when it is due now; 0: at no time.
+        was: Its previous state, or None if it is being pushed.
+        to: Its new state.
+        due_ms: Its new due time, or 0 for none.
     """
     return (to in _OVER and was not in _OVER) or (to is JobState.DELAYED and was is JobState.RUNNING and due_ms != 0)
 
 
 def flows_in(news: Iterable[JobChange]) -> Iterator[str]:
-    """The workflows that these are about."""
+    """Return the ids of the workflows that these changes affect."""
     return (flow for one in news if (flow := flow_of(one.job_id)))

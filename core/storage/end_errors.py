@@ -1,4 +1,4 @@
-"""Why a job's run ended of which nobody says it: its node is gone, or its time was up."""
+"""The errors of jobs that end without a report from a node, because the node is gone or the job expired."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from callboard.core.records import ErrorRecord, OutcomeKind
 from callboard.core.storage.history import may_have_run, runs_in
 
 EXPIRED: Final = encode_error(ErrorRecord("Expired", "no node had got it when its time was up (`expires`)"))
-"""Why a job was cancelled that expired."""
+"""The error of a job that expired before it ran."""
 BEGUN_EXPIRED: Final = encode_error(ErrorRecord(
     "Expired", "its time was up (`expires`) while it waited to run again; a part of its work may be done"))
-"""The same of a job that slept, or waited for another attempt."""
+"""The error of a job that expired while it slept or waited for a retry."""
 FLOW_EXPIRED: Final = encode_error(ErrorRecord("Expired", "its steps were not all done by its deadline (`expires`)"))
-"""The same of a workflow."""
+"""The error of an expired workflow."""
 CLOSED: Final = "it closed its session with the job still running"
-"""Why a job was lost whose node said that it ends."""
+"""The reason for a loss when the node closed its session."""
 PROCESS_ENDED: Final = "its process has ended"
-"""Why a job was lost whose node is proven to be dead."""
+"""The reason for a loss when the node is proven dead."""
 _LOST: Final = encode_error(ErrorRecord("NodeLost", "the process that ran the job vanished"))
 _SNOOZED_ONCE: Final = encode_error(ErrorRecord(
     "Snooze", "it asked to be run again later, but it starts at most once (`at_most_once`)"))
@@ -34,17 +34,17 @@ def expiry_error(history: bytes | None, *, flow: bool) -> bytes:
 
 
 def node_lost(node: str, reason: str) -> bytes:
-    """Why a run ended whose session did."""
+    """Return the error of an execution whose session has ended."""
     return encode_error(ErrorRecord("NodeLost", f"node {node} was lost: {reason}"))
 
 
 def node_stopped(node: str) -> bytes:
-    """The same of a node that was stopping."""
+    """Return the error of an execution whose node was shutting down."""
     return encode_error(ErrorRecord("Interrupted", f"node {node} stopped before the job was done"))
 
 
 def error_at_end(event: Event, kind: OutcomeKind, error: bytes | None) -> bytes | None:
-    """The error of a run that ended so: what its node says, or where it says nothing and the job fails, why."""
+    """Return the error that the node reported or, if there is none and the job fails, a default one."""
     if error is not None or event not in _FINAL:
         return error
     return {OutcomeKind.LOST: _LOST, OutcomeKind.SNOOZED: _SNOOZED_ONCE, OutcomeKind.ASLEEP: _SNOOZED_ONCE}.get(kind)

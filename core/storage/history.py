@@ -1,6 +1,6 @@
-"""What became of a job's runs, within bounds, as the bytes that stores keep.
+"""The stored, size-limited history of a job's executions.
 
-The last run of a job that completed is told by the job's own row; this is about the others.
+It omits the last execution of a completed job, which the job's own row describes.
 """
 
 from __future__ import annotations
@@ -16,20 +16,20 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 HISTORY_MAX: Final = 20
-"""Runs that are kept of one job; the oldest go first."""
+"""The number of executions retained for a job. The oldest are dropped first."""
 HISTORY_MAX_BYTES: Final = 64 << 10
-"""Limit of a job's history, in bytes; the oldest go first. One run with a long traceback takes 16 KiB and more."""
+"""The maximum size of a history. The oldest executions are dropped first; a long traceback takes 16 KiB or more."""
 RUN_MAX_BYTES: Final = 40 << 10
-"""Limit of one run; an error that would exceed it is left out."""
+"""The maximum size of one execution's record. An error that would exceed it is omitted."""
 INTERRUPTIONS: Final = (Event.HAND_BACK.value, Event.SHELVE.value, Event.LOSE.value, Event.DOUBT.value)
-"""Ends of a run that are not the job's own doing."""
+"""The ends of an execution that are not the job's fault."""
 
 _TEXT_MAX: Final = 255
 _SLEEP: Final = Event.SLEEP.value.encode()
 
 
 def encode_run(run: RunRecord) -> bytes:
-    """One run; no element is nil, so that Lua's msgpack reads it too."""
+    """Encode one execution. No element is nil, so that Lua's msgpack can read it."""
     error = run.error or b""
     fields = [*run.token, run.node[:_TEXT_MAX], run.assigned_ms, run.taken_ms, run.started_ms or 0, run.ended_ms,
               run.end[:_TEXT_MAX]]
@@ -38,10 +38,10 @@ def encode_run(run: RunRecord) -> bytes:
 
 
 def decode_run(data: bytes) -> RunRecord:
-    """The run in these bytes; fields that a newer version appended are left out.
+    """Decode one execution, ignoring fields that a newer version appended.
 
     Raises:
-        CodecError: Raised when the bytes are no run within the limits.
+        CodecError: The data is malformed or too large.
     """
     match decode(data, max_bytes=RUN_MAX_BYTES):
         case [int(epoch), int(seq), str(node), int(assigned), int(taken), int(started), int(ended), str(end),
@@ -53,7 +53,7 @@ def decode_run(data: bytes) -> RunRecord:
 
 
 def add_run(history: bytes | None, run: RunRecord) -> bytes:
-    """The history with one run more, for stores that keep it as one value. What can't be read is begun anew."""
+    """Append an execution to a history that is stored as one value. An unreadable history is discarded."""
     try:
         runs = _split(history)
     except CodecError:
@@ -65,10 +65,10 @@ def add_run(history: bytes | None, run: RunRecord) -> bytes:
 
 
 def decode_history(history: bytes | None) -> tuple[RunRecord, ...]:
-    """The runs, oldest first.
+    """Decode the executions, oldest first.
 
     Raises:
-        CodecError: Raised when the bytes are no history within the limits.
+        CodecError: The data is malformed or too large.
     """
     return tuple(decode_run(data) for data in _split(history))
 

@@ -1,8 +1,8 @@
-"""Which payload key a job's data is sealed with, as nodes tell each other: never the key, a mark made of its id.
+"""Fingerprints of payload keys, by which nodes identify a job's key without revealing it.
 
-A session registers the marks of what its node can open, beside the names that it knows (`core/leader/unroutable.py`). A
-node that is given a job whose data it can't open sees a body that begins with SEALED: it has the store put the job
-where only nodes with the right mark get it.
+A session registers the fingerprints of its node's keys along with its job names (`core/leader/unroutable.py`). A node
+that can't decrypt a job sees a body that starts with SEALED. It then has the store hold the job for nodes with the
+right fingerprint.
 """
 
 from __future__ import annotations
@@ -15,63 +15,63 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
 
 KEY_ID_BYTES: Final = 4
-"""Behind SEALED stands the id of the key."""
+"""The length of the key id that follows SEALED."""
 UNSEALED: Final = "~kunsealed"
-"""The mark of who takes what is not sealed. No job's name begins as marks do, and all are as long as a digest."""
+"""The fingerprint of nodes that accept plaintext. No job name starts like one, and all have a digest's length."""
 WITHHELD: Final = SEALED + bytes(KEY_ID_BYTES)
-"""Stands for arguments that are not sealed, where only sealed ones are taken: they must not run."""
+"""The replacement for plaintext arguments on a node that accepts only encrypted ones. Such a job must not run."""
 
 
 SEALED_EVENTS: Final = "events"
-"""What a node's events are sealed as, with its boot id."""
+"""The purpose label with which a node's events are encrypted, together with its boot id."""
 
 
 class KeyFingerprints(Protocol):
-    """How a process with a payload key seals what goes through others' hands.
+    """The encryption interface of a process with a payload key.
 
     Attributes:
-        opens: marks of what it can open.
-        seals: the mark of the key that it seals with; empty while it only opens.
+        opens: The fingerprints of the keys with which it can decrypt.
+        seals: The fingerprint of the key with which it encrypts; empty while it only decrypts.
     """
 
     opens: tuple[str, ...]
     seals: str
 
     def seal(self, data: bytes, what: str, owner: str) -> bytes:
-        """Seal it; it can be opened as this thing of this owner alone."""
+        """Encrypt data, bound to a purpose and an owner."""
         ...
 
     def open(self, data: bytes, what: str, owner: str) -> bytes:
-        """What was sealed so. Raises CodecError."""
+        """Decrypt data with the same purpose and owner. Raises CodecError."""
         ...
 
     def digests(self, data: bytes) -> list[bytes]:
-        """What stands for it where it is looked up, for each of `opens`; first as it is written now."""
+        """Return the data's lookup digest for each of `opens`. The one used for new writes comes first."""
         ...
 
 
 def sealing_of(store: JobStore) -> KeyFingerprints | None:
-    """Of a store that was opened with a payload key."""
+    """Return the encryption interface of a store that was opened with a payload key, or None."""
     found: KeyFingerprints | None = getattr(store, "sealing", None)
     return found
 
 
 def mark(key_id: bytes) -> str:
-    """The mark of a key."""
+    """Return a key's fingerprint."""
     return f"~k{key_id.hex()}"
 
 
 def is_mark(name: str) -> bool:
-    """Whether this is a mark among the names that a session registers."""
+    """Return True if a name that a session registers has the format of a fingerprint."""
     return name.startswith("~k") and len(name) == len(UNSEALED)
 
 
 def needed(body: bytes) -> str:
-    """The mark of the nodes that can open this body, which begins with SEALED."""
+    """Return the fingerprint that a node needs for a body that starts with SEALED."""
     return UNSEALED if body == WITHHELD else mark(body[len(SEALED) : len(SEALED) + KEY_ID_BYTES])
 
 
 def marks_of(store: JobStore) -> tuple[str, ...]:
-    """What a node with this store can open; a store without a payload key has nothing to say of it."""
+    """Return the fingerprints of a node with this store. Without a payload key, that is only UNSEALED."""
     found: tuple[str, ...] = getattr(store, "opens", (UNSEALED,))
     return found

@@ -1,4 +1,4 @@
-"""Shared keys in settings, and those that seal jobs' data; the sealing itself is in backends/store/encrypted.py."""
+"""Parsing of shared keys and payload keys in settings. Encryption itself is in `backends/store/encrypted.py`."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 PLAIN: Final = "plain"
-"""The word behind the keys that lets through what is not sealed, while the jobs of before are worked off."""
+"""The word in a list of keys that allows plaintext, while older jobs are still being processed."""
 
 
 class PayloadKeys:
-    """None, one, or two keys while they are changed. Never shown.
+    """No payload key, one, or two during a rotation. They are never displayed.
 
     Attributes:
-        plain: what is not sealed is taken, too.
-        seals: what is written is sealed; not before everybody can open it.
+        plain: Plaintext is accepted too.
+        seals: Writes are encrypted. This stays off until all processes can decrypt.
     """
 
     __slots__ = ("plain", "seals", "secrets")
 
     def __init__(self, texts: Sequence[str] = (), *, plain: bool = False, seals: bool = True) -> None:
-        """The first seals, each opens.
+        """Validate the keys. The first one encrypts, and each can decrypt.
 
         Raises:
-            InvalidArgument: Raised when one is under 32 characters, or there are more than two; shows none of them.
+            InvalidArgument: A key has under 32 characters, or there are more than two. The message shows no key.
         """
         if plain and not texts:
             raise InvalidArgument(f"{PLAIN!r} stands beside a payload key: {PLAIN},KEY or KEY,{PLAIN}")
@@ -37,7 +37,7 @@ class PayloadKeys:
 
     @classmethod
     def of(cls, text: str) -> PayloadKeys:
-        """From a setting: nothing, KEY, NEW,OLD, or either with `plain` first or last. Raises InvalidArgument."""
+        """Parse a setting: empty, `KEY`, `NEW,OLD`, or either with `plain` first or last. Raises InvalidArgument."""
         parts = [part.strip() for part in text.split(",")] if text else []
         if parts[:1] == [PLAIN]:
             return cls(parts[1:], plain=True, seals=False)
@@ -45,11 +45,11 @@ class PayloadKeys:
         return cls(parts[:-1] if plain else parts, plain=plain)
 
     def __bool__(self) -> bool:
-        """There is a key, so what is sealed can be opened."""
+        """Return True if there is a key."""
         return bool(self.secrets)
 
     def __repr__(self) -> str:
-        """How many; never which."""
+        """Show only the number of keys."""
         return f"<{len(self.secrets)} payload key(s)>"
 
 
@@ -58,10 +58,10 @@ KEYS_MAX: Final = 2
 
 
 def key_bytes(texts: Sequence[str], what: str) -> list[bytes]:
-    """None, one, or two keys while they are changed; `what` names their kind.
+    """Validate and encode up to two keys. `what` names their kind in error messages.
 
     Raises:
-        InvalidArgument: Raised when one is under 32 characters, or there are more than two; shows none of them.
+        InvalidArgument: A key has under 32 characters, or there are more than two. The message shows no key.
     """
     if len(texts) > KEYS_MAX:
         raise InvalidArgument(f"there are {len(texts)} {what} keys; two at most: the new one, then the old one")

@@ -1,4 +1,4 @@
-"""Where a job stands after its push, and after each event that lets it wait."""
+"""A job's wait list, rank, due time and expiry, after its push and after each event that makes it wait."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ if TYPE_CHECKING:
     from callboard.core.records import NewJob
 
 AGING_STRICT_S: Final = 100 * 365 * 86_400.0
-"""Aging that no job lives to see: strict priority."""
+"""An aging period so long that priorities are strict."""
 UNBEGUN_MS: Final = 10**14
-"""Added to when a job expires whose step has not begun, so that no time reaches it: some 3,000 years."""
+"""An offset of about 3,000 years that suspends a job's expiry until its workflow step starts."""
 _BACK_IN: Final = {Event.REOPEN: FLOW, Event.RESUME: FLOW, Event.RERUN: STEP}
 
 
 def rank(priority: int, due_ms: int, aging_s: float = AGING_STRICT_S) -> int:
-    """The rank of a job; it never changes while the job waits, so an index keeps the order.
+    """Return a job's sort key. It never changes while the job waits, so an index can maintain the order.
 
     Args:
         priority: -100 to 100; higher goes first.
-        due_ms: when it was or will be due.
-        aging_s: seconds of waiting that make up for one step of priority; 0 is first come, first served.
+        due_ms: The job's due time.
+        aging_s: The waiting time that equals one level of priority. 0 means first come, first served.
     """
     return due_ms - priority * round(aging_s * 1000)
 
@@ -41,14 +41,14 @@ def woken_rank(priority: int, due_ms: int, pushed_ms: int, aging_s: float) -> in
 
 
 class Spot(NamedTuple):
-    """A place in a line."""
+    """A wait list and a position in it."""
 
     line: str
     place: int
 
 
 class Placed(NamedTuple):
-    """What decides where a job waits; all as it is after the event."""
+    """The attributes that decide where a job waits, with their values after the event."""
 
     queue: str
     priority: int
@@ -59,41 +59,41 @@ class Placed(NamedTuple):
 
 
 def waits_for_others(job: NewJob) -> bool:
-    """Whether a new job waits for other jobs. A workflow's job with keys does, too: the leader lets its step begin."""
+    """Return True if a new job waits for other jobs. A workflow's job with keys does: the leader starts its step."""
     return job.waits or job.name == FLOW_NAME or (job.gate is not None and is_member(job.id))
 
 
 def ready_at_once(job: NewJob) -> bool:
-    """Whether a new job waits for nothing but a slot."""
+    """Return True if a new job waits only for a slot."""
     return job.gate is None and job.delay_s <= 0 and not waits_for_others(job)
 
 
 def pushed_due_ms(job: NewJob, now_ms: int) -> int:
-    """When a new job is due; 0: at no time, for it waits for something else."""
+    """Return a new job's due time, or 0 if it waits for something other than time."""
     return 0 if job.gate is not None or waits_for_others(job) else now_ms + max(0, round(job.delay_s * 1000))
 
 
 def pushed_expiry_ms(job: NewJob, now_ms: int) -> int | None:
-    """When a new job expires. For one that waits for other steps, that is settled by `begun_expiry_ms`."""
+    """Return a new job's expiry time. If it waits for other steps, `begun_expiry_ms` sets the real one later."""
     if job.expires_s is None:
         return None
     return now_ms + round(job.expires_s * 1000) + (UNBEGUN_MS if is_member(job.id) and waits_for_others(job) else 0)
 
 
 def begun_expiry_ms(event: Event, expires_ms: int | None, pushed_ms: int, now_ms: int) -> int | None:
-    """When a job expires whose step begins by this event; None: that stays as it is."""
+    """Return the expiry time of a job whose step starts with this event, or None to leave it unchanged."""
     if expires_ms is None or expires_ms < UNBEGUN_MS or event not in {Event.BEGIN, Event.ASK}:
         return None
     return expires_ms - UNBEGUN_MS - pushed_ms + now_ms
 
 
 def known_expiry_ms(expires_ms: int | None) -> int | None:
-    """As people see it: before its step begins, nobody knows."""
+    """Return the expiry time to display. It is unknown until the job's step starts."""
     return None if expires_ms is None or expires_ms >= UNBEGUN_MS else expires_ms
 
 
 def pushed_spot(job: NewJob, now_ms: int, aging_s: float) -> Spot:
-    """Where a new job stands. Each place grows with the store's time, ms by ms: who does not know that passes 0."""
+    """Return a new job's list and position. Positions grow 1:1 with the store's time, so pass 0 to get an offset."""
     if waits_for_others(job):
         return Spot((FLOW if job.name == FLOW_NAME else STEP) + job.queue, now_ms)
     if job.gate is not None:
@@ -104,7 +104,7 @@ def pushed_spot(job: NewJob, now_ms: int, aging_s: float) -> Spot:
 
 
 def ready_spot(job: Placed, aging_s: float) -> Spot:
-    """Where a job stands that is ready."""
+    """Return the list and position of a ready job."""
     line = ALONE + job.queue if isolated(job.losses) else job.queue
     if is_woken(job.history):
         return Spot(line, woken_rank(job.priority, job.due_ms, job.pushed_ms, aging_s))
@@ -114,15 +114,15 @@ def ready_spot(job: Placed, aging_s: float) -> Spot:
 def spot_after(
     event: Event, to: JobState, job: Placed, *, aging_s: float, asks_ms: int, ordered: Spot | None = None
 ) -> Spot:
-    """Where a job stands that an event has made ready, delayed or waiting.
+    """Return the list and position of a job that an event has made ready, delayed or waiting.
 
     Args:
-        event: as `core.lifecycle.meant` gave it.
-        to: as `core.lifecycle.landing` gave it.
-        job: after the event.
-        aging_s: its queue's.
-        asks_ms: now, and the event's delay.
-        ordered: for SHELVE and STAND_BACK, whose lines are named by who orders them. On a shelf the place is not.
+        event: The result of `core.lifecycle.meant`.
+        to: The result of `core.lifecycle.landing`.
+        job: The job after the event.
+        aging_s: Its queue's aging period.
+        asks_ms: The current time plus the event's delay.
+        ordered: The caller's target for SHELVE and STAND_BACK. SHELVE ignores its position.
     """
     if to is JobState.READY:
         return ready_spot(job, aging_s)

@@ -1,6 +1,6 @@
-"""Runs: jobs of a pack that follow each other. They are cut where some go another way, and joined where they end alike.
+"""Ranges of consecutive jobs in a batch. They are split when jobs diverge, and joined when jobs end alike.
 
-A run is `(first, till)`: places from the first up to, but without, the second.
+A range is the half-open pair of positions `(first, till)`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ Run = tuple[int, int]
 
 
 def rest_of(run: Run, gone: Iterable[Run]) -> list[Run]:
-    """What is left of a run without the others, which may overlap and lie beyond it."""
+    """Subtract ranges from a range. They may overlap, or lie outside it."""
     at, till = run
     left: list[Run] = []
     for first, end in sorted(gone):
@@ -30,7 +30,7 @@ def rest_of(run: Run, gone: Iterable[Run]) -> list[Run]:
 
 
 def joined(runs: Iterable[Run]) -> list[Run]:
-    """The same places in as few runs as can be, in their order."""
+    """Merge ranges into as few as possible, in order."""
     found: list[Run] = []
     for first, till in sorted(runs):
         if found and first <= found[-1][1]:
@@ -41,11 +41,11 @@ def joined(runs: Iterable[Run]) -> list[Run]:
 
 
 class EndedRange(NamedTuple):
-    """Jobs of one hand that follow each other and have completed: one row, if the store has them as the node says.
+    """Consecutive completed jobs of one assignment. They become one row if the store agrees with the node's report.
 
     Attributes:
-        held: the first one.
-        results: of each, empty where it has none; no pieces at all where none has one.
+        held: The first job.
+        results: Each job's result, or empty bytes. The sequence is empty if no job has one.
     """
 
     held: Held
@@ -53,7 +53,7 @@ class EndedRange(NamedTuple):
     results: Sequence[bytes] = ()
 
     def each(self) -> list[Outcome]:
-        """The same, job by job."""
+        """Return one outcome for each job."""
         outcomes = Completed(self.held, self.jobs).each()
         if not self.results:
             return outcomes
@@ -61,9 +61,9 @@ class EndedRange(NamedTuple):
 
 
 def gather(ends: Sequence[Outcome | Completed]) -> tuple[list[EndedRange], list[Outcome]]:
-    """What a finish was given: runs of jobs with counting ids that completed, by ref; and the others in their order.
+    """Split reported ends into ranges of completed jobs with sequential ids, sorted by ref, and the rest in order.
 
-    No job is in a run and among the others, or in two runs: where one is named twice, all are among the others.
+    No job is in two ranges, or in a range and the rest. If one is reported twice, no ranges are formed.
     """
     plain: list[Outcome | Completed] = []
     others: list[Outcome] = []
@@ -84,7 +84,7 @@ def gather(ends: Sequence[Outcome | Completed]) -> tuple[list[EndedRange], list[
 
 
 def _counts(end: Completed) -> bool:
-    """Whether so many ids and tokens can count on from these."""
+    """Return True if the range's ids and tokens are sequential and stay within one batch and assignment."""
     found = split_id(end.held.id)
     return found is not None and 0 < end.jobs <= HAND_PLACES - max(found[1], end.held.token.seq % HAND_PLACES)
 

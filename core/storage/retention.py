@@ -1,25 +1,24 @@
-"""How long a store keeps what is over."""
+"""Retention of finished jobs."""
 
 from __future__ import annotations
 
 from typing import Final, NamedTuple
 
 ARGUMENTS_MAX_MB: Final = 1024
-"""What completed and cancelled jobs may keep as arguments on SQL, in MiB, unless a setting says otherwise."""
+"""The default total size, in MiB, of the arguments that a SQL store retains for completed and cancelled jobs."""
 
 
 class Retention(NamedTuple):
-    """Bounds of a store's memory; `prune` removes what exceeds one of them, oldest first.
+    """A store's retention limits. `prune` removes whatever exceeds one of them, oldest first.
 
     Attributes:
-        finished_max: completed and cancelled rows, in number.
-        finished_age_s: the same by age, in seconds since they ended.
-        failed_max: rows on the failed list, in number.
-        failed_age_s: the same by age, in seconds since they failed.
-        ids_age_s: how long the id of a job that is gone is remembered, in seconds since it ended; longer than anyone
-            retries a push.
-        finished_least_s: completed and cancelled rows stay for this long, however many there are: whoever pushed a
-            million jobs can still ask for their results.
+        finished_max: The maximum number of completed and cancelled rows.
+        finished_age_s: Their maximum age, in seconds since they ended.
+        failed_max: The maximum number of failed jobs.
+        failed_age_s: Their maximum age, in seconds since they failed.
+        ids_age_s: The time for which a removed job's id is remembered after it ended. It outlasts any retry of a push.
+        finished_least_s: The minimum retention of completed and cancelled rows, regardless of their number, so that a
+            producer of a million jobs can still fetch their results.
     """
 
     finished_max: int = 10_000

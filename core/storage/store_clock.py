@@ -1,7 +1,7 @@
-"""The store's clock on one machine: it counts with CLOCK_BOOTTIME from an anchor, and does not follow the wall's jumps.
+"""The clock of a store on one machine. It counts CLOCK_BOOTTIME from an anchor, and ignores wall clock jumps.
 
-Delayed jobs and retries are due by it, so a wall clock that jumps an hour moves none of them. The anchor is kept in the
-store and shared by all its processes. A new boot starts a new anchor: nothing but the wall clock spans a reboot.
+Delayed jobs and retries use it, so a jump of an hour moves none of them. The anchor is stored, and shared by all of the
+store's processes. Each boot needs a new anchor, since only the wall clock spans a reboot.
 """
 
 from __future__ import annotations
@@ -10,21 +10,21 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 SMALL_S: Final = 1.0
-"""A wall clock this near is followed at once: it is only being disciplined."""
+"""The largest wall clock offset that is adopted at once, as normal clock synchronisation."""
 STEADY_S: Final = 600.0
-"""A larger step of the wall clock is believed once it stood this long."""
+"""The time for which a larger offset must persist before it is adopted."""
 _YEAR_9999_MS: Final = 253_370_764_800_000
 
 
 class Anchor(NamedTuple):
-    """Where the clock counts from.
+    """The clock's reference point.
 
     Attributes:
-        boot_id: which boot of the machine; "" where the machine does not tell.
-        boot_s: seconds since that boot.
-        wall_s: seconds since 1970 at that instant.
-        step_s: an offset of the wall clock that is being watched; None: none is.
-        step_since_s: since when (seconds since boot).
+        boot_id: The machine's boot id, or an empty string if it has none.
+        boot_s: Seconds since that boot.
+        wall_s: Seconds since 1970 at the same instant.
+        step_s: A wall clock offset that is under observation, or None.
+        step_since_s: The time when that offset was first seen, in seconds since boot.
     """
 
     boot_id: str
@@ -35,27 +35,27 @@ class Anchor(NamedTuple):
 
 
 def drop_anchor(boot_id: str, boot_s: float, wall_s: float) -> Anchor:
-    """An anchor at this instant: the clock says what the wall says."""
+    """Return an anchor that aligns the clock with the wall clock now."""
     return Anchor(boot_id, boot_s, wall_s)
 
 
 def holds(anchor: Anchor, boot_id: str, boot_s: float) -> bool:
-    """Whether the anchor is of this boot. Where no boot id is known, time since boot that went back gives it away."""
+    """Return True if the anchor is from this boot. Without a boot id, a decrease in uptime reveals a reboot."""
     return anchor.boot_id == boot_id and (boot_id != "" or boot_s >= anchor.boot_s - SMALL_S)
 
 
 def now_s(anchor: Anchor, boot_id: str, boot_s: float, wall_s: float) -> float:
-    """Seconds since 1970 by the store's clock; of another boot's anchor, what the wall says."""
+    """Return the store's time in seconds since 1970, or the wall clock's if the anchor is from another boot."""
     if not holds(anchor, boot_id, boot_s):
         return wall_s
     return anchor.wall_s + (boot_s - anchor.boot_s)
 
 
 def follow(anchor: Anchor, boot_id: str, boot_s: float, wall_s: float) -> Anchor:
-    """The anchor after a look at the wall clock; call it every few seconds.
+    """Compare with the wall clock, and return the updated anchor. Call this every few seconds.
 
-    An offset of at most SMALL_S is adopted at once. A larger one is adopted when it stood for STEADY_S, give or take
-    SMALL_S; if it moves or goes meanwhile, the wait starts again or ends.
+    An offset of at most SMALL_S is adopted at once. A larger one is adopted after staying constant, within SMALL_S, for
+    STEADY_S. If it changes meanwhile the wait restarts, and if it disappears the wait ends.
     """
     if not holds(anchor, boot_id, boot_s):
         return drop_anchor(boot_id, boot_s, wall_s)
@@ -70,5 +70,5 @@ def follow(anchor: Anchor, boot_id: str, boot_s: float, wall_s: float) -> Anchor
 
 
 def instant(ms: int) -> datetime:
-    """An instant of a store's row; of one that no calendar has, the nearest that it has."""
+    """Convert a stored time to a datetime, clamped to the years 1970 to 9999."""
     return datetime.fromtimestamp(min(max(ms, 0), _YEAR_9999_MS) / 1000, UTC)

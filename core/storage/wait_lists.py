@@ -1,6 +1,6 @@
-"""The lines in which jobs wait. Whoever waits stands in one line, at a place, and the line says what it waits for.
+"""Wait lists. Each waiting job has a position in exactly one list, whose name says what it waits for.
 
-| line | state | waits for | place |
+| list | state | waits for | position |
 |---|---|---|---|
 | `QUEUE` | ready | a slot | its rank |
 | `/alone QUEUE` | ready | a node that holds nothing else | its rank |
@@ -10,8 +10,8 @@
 | `/wait job flow QUEUE` | waiting | its steps: it is a workflow's own job | its push |
 | `/wait job step QUEUE` | waiting | the steps before it | its push |
 
-No queue's name has a space in it or begins with `/`. The kind stands first, so that all lines of a kind or of a state
-are one range of an index. Among equal places the job that was pushed first goes first.
+Queue names have no spaces and never start with `/`. The kind comes first in a name, so all lists of one kind or state
+form one index range. Jobs with equal positions keep their push order.
 """
 
 from __future__ import annotations
@@ -29,20 +29,20 @@ FOR_JOBS: Final = "/wait job "
 FLOW: Final = "/wait job flow "
 STEP: Final = "/wait job step "
 GATE_LATER: Final = "/wait gate later"
-"""Those that will ask to be let in: their place is the instant from which they may."""
+"""The list of jobs that will request admission later. The position is the time from which they may."""
 
 
 def span_of(prefix: str) -> tuple[str, str]:
-    """The lines of a kind, whose prefix ends with a space: from the first name up to, but without, the second."""
+    """Return the half-open range of list names with this prefix, which must end with a space."""
     return prefix, prefix[:-1] + "!"
 
 
 SPANS: Final = {JobState.DELAYED: (LATER, WAITING), JobState.WAITING: span_of(WAITING)}
-"""The same of the two states whose lines hold jobs of any queue."""
+"""The name ranges of the two states whose lists mix jobs of all queues."""
 
 
 def state_in(line: str) -> JobState:
-    """The state of those that stand in a line."""
+    """Return the state of the jobs in a list."""
     if not line.startswith("/") or line.startswith(ALONE):
         return JobState.READY
     return JobState.WAITING if line.startswith(WAITING) else JobState.DELAYED

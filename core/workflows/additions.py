@@ -37,7 +37,7 @@ def name_of_more(name: str, by: str, before: int, jobs: Sequence[NewJob]) -> str
         jobs: The jobs to add.
 
     Raises:
-        InvalidArgument: Raised when the name is too long for that.
+        InvalidArgument: The name is too long for that.
     """
     digest = blake2s(b"".join([by.encode(), marks_of(jobs)]), digest_size=4).hexdigest()
     found = f"{name}{MORE}{before:05}{digest}"
@@ -117,7 +117,7 @@ def check_more(plan: FlowPlan, first: FlowPlan, by: str, name: str) -> None:
         name: The step to extend.
 
     Raises:
-        InvalidArgument: Raised when it is too late, or too early; says what to do.
+        InvalidArgument: It is too late, or too early; says what to do.
     """
     step = plan.step(name)
     if step is None or not step.many:

@@ -157,7 +157,7 @@ def unpack_steps(found: object, before: Sequence[StepPlan] = ()) -> list[StepPla
     """Reverse `pack_steps`. `before` has other steps that these may depend on.
 
     Raises:
-        CodecError: Raised when it is something else, or beyond the limits.
+        CodecError: It is something else, or beyond the limits.
     """
     if not isinstance(found, list) or len(found) > STEPS_MAX:  # pyright: ignore[reportUnknownArgumentType]
         raise CodecError("the steps of a workflow can't be read")

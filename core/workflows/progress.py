@@ -1,4 +1,4 @@
-"""Workflow progress: from a plan and its jobs' changes ("news") to the next plan and a store update ("move").
+"""Workflow progress: from a plan and its jobs' changes to the next plan and a store update ("move").
 
 Only the leader decides this, one workflow at a time. It may safely decide twice, because the store applies an update
 only if the workflow is unchanged since it was read. See `docs/internals/workflows.md`.
