@@ -18,7 +18,7 @@ the table does not happen: the store refuses it, or leaves the job alone. With a
 - **attempt**: the job ended by its own doing. **loss**: its node died. Both are limited.
 - **doubt**: its node died, and perhaps the job had not started.
 - **token**: given at each assignment. It is never used again once the job has left the node.
-- **failed()**: a job that fails for good and defines `failed()` goes to a node once more for it.
+- **failed()**: a job that fails permanently and defines `failed()` goes to a node once more for it.
 """
 
 

@@ -138,7 +138,7 @@ def _check_limits(order: SetLimits) -> None:
 def check_key_name(key: str) -> None:
     """Validate a key or key prefix. Raises InvalidArgument."""
     if "*" in text(key, "a limit's key", KEY_MAX)[:-1]:
-        raise InvalidArgument(f"a family of keys has its * at the end, not as in {quoted(key)}")
+        raise InvalidArgument(f"a key prefix has its * at the end, not as in {quoted(key)}")
 
 
 def _check_stop(order: StopKey) -> None:
@@ -175,7 +175,7 @@ def check_job(job: NewJob) -> None:
     name_of(job.id, "id")
     name_of(job.name, "job name")
     if job.waits:
-        raise InvalidArgument(f"job {job.id!r} is of no workflow, and can't wait for other jobs", job=job.id)
+        raise InvalidArgument(f"job {job.id!r} is not in a workflow, and can't wait for other jobs", job=job.id)
     check_options(job, STORED)
     seconds(job.delay_s, "delay")
     if job.unique_period_s is not None:
@@ -208,7 +208,7 @@ def order_of(given: OrderGiven) -> Message:
     """
     order = decode_message(given.order)
     if not isinstance(order, ORDERS):
-        raise CodecError(f"{type(order).__name__} is no order")
+        raise CodecError(f"{type(order).__name__} is not an admin command")
     check_command(order)
     text(given.by, "by", BY_MAX)
     return order

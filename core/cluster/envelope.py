@@ -157,7 +157,7 @@ def unseal(data: bytes) -> SignedEnvelope:
         cluster_id, sender, sequence, target, kind, correlation, timeout_s, part, parts, body = _inner.decode(inner)
         envelope = Envelope(cluster_id, sender, sequence, target, Kind(kind), body, correlation, timeout_s, part, parts)
     except (msgspec.MsgspecError, ValueError, RecursionError, OverflowError) as error:
-        raise CodecError(f"no broadcast of ours: {error}"[:300], cause=error) from error
+        raise CodecError(f"not a callboard broadcast: {error}"[:300], cause=error) from error
     _check(envelope)
     return SignedEnvelope(envelope, key_id, mac, inner)
 

@@ -103,5 +103,5 @@ def told(leader: NodeInfo | None, option: str) -> str:
 
 def remedy(option: str) -> str:
     """Return the remedy. `option` is the cluster address option that gives a store its own namespace."""
-    return (f"give one of the two stores a place of its own: add ?{option}=NAME to the cluster's address of its nodes "
+    return (f"give one of the two stores its own namespace: add ?{option}=NAME to the cluster's address of its nodes "
             "and programs, start them again, and run `callboard cluster adopt` with that address")

@@ -65,8 +65,8 @@ def with_patterns(definition: JobDefinition) -> JobDefinition:
         if not set(named).isdisjoint(known):
             return key
         if named:
-            warnings.warn(f"job {definition.name!r}: {named[0]} is no argument of it{did_you_mean(named[0], known)}, "
-                          f"so all its jobs have the one {what} {key!r}", stacklevel=2)
+            warnings.warn(f"job {definition.name!r}: {named[0]} is not an argument of it"
+                          f"{did_you_mean(named[0], known)}, so all its jobs have the one {what} {key!r}", stacklevel=2)
         return key.replace("{", "{{").replace("}", "}}")
 
     definition = definition._replace(options=_each(definition.options, pattern, pattern, pattern,
@@ -93,7 +93,7 @@ def _check(definition: JobDefinition, known: list[str]) -> None:
         raise InvalidJob(f"job {definition.name!r}: {error.message}", cause=error) from error
     for name, key in names.items():
         if name not in known:
-            raise InvalidJob(f"job {definition.name!r}: the key {key!r} names {name}, which is no argument of it"
+            raise InvalidJob(f"job {definition.name!r}: the key {key!r} names {name}, which is not an argument of it"
                              f"{did_you_mean(name, known)}; it takes {', '.join(known) or 'none'}. For a brace itself "
                              "write two")
 

@@ -73,7 +73,7 @@ def fault(need: str) -> str:
     if need.startswith(JUST):
         return f"{need[1:].replace(',', ', ') or 'no arguments'} given, and it needs more"
     if need.startswith(PLACES):
-        return f"it does not take {need[1:]} arguments by place"
+        return f"it does not take {need[1:]} positional arguments"
     name, _, field = need.partition(FIELD)
     if field:
         return f"{name} has no field {field!r} here"
@@ -84,9 +84,9 @@ def fault(need: str) -> str:
 def in_words(need: str) -> str:
     """Describe a need as the continuation of "a function that"."""
     if need.startswith(JUST):
-        return f"is content with {need[1:].replace(',', ', ') or 'no arguments'}"
+        return f"can be called with {need[1:].replace(',', ', ') or 'no arguments'}"
     if need.startswith(PLACES):
-        return f"takes {need[1:]} arguments by place"
+        return f"takes {need[1:]} positional arguments"
     name, _, field = need.partition(FIELD)
     if field:
         return f"reads {field} in argument {name}"

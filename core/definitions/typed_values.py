@@ -33,7 +33,7 @@ def to_plain(value: Any, annotation: Any) -> tuple[Any, str, dict[str, Any]]:
     Raises:
         TypeError: No type in the annotation restores the value. The message says why.
     """
-    why = f"it is no {annotation if annotation in (None, '') else label(annotation)}"
+    why = f"it is not of type {annotation if annotation in (None, '') else label(annotation)}"
     for member in sorted(members(annotation), key=lambda one: one is not type(value)):
         try:
             plain = _plain(value)
@@ -124,7 +124,7 @@ def _other(value: Any) -> Any:
         return value.model_dump(mode="json", by_alias=True)
     if hasattr(value, "parse_obj"):
         return json.loads(value.json(by_alias=True))
-    raise TypeError(f"a {type(value).__name__} is no plain data")
+    raise TypeError(f"a {type(value).__name__} is not plain data")
 
 
 def _back(value: Any, member: Any, *, text: bool = False) -> Any:

@@ -90,7 +90,7 @@ def _of_items(annotation: Any, count: int) -> tuple[Any, list[Any]]:
 def _taken(one: Packed, annotation: Any) -> Any:
     if annotation is None:
         return as_returned(one)
-    own = "its taker is annotated with"
+    own = "the receiving parameter is annotated with"
     if _of_giver(one) is None:
         return _made(one, annotation, own)
     if any(label(member) == one.label for member in members(annotation)):

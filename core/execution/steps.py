@@ -143,8 +143,8 @@ def told_undone(names: Iterable[str]) -> str:
     """Return the error message for steps that ran but whose results were not stored, which rules out a retry."""
     found = list(names)
     shown = ", ".join(map(repr, found[:_NAMES_TOLD])) + (" and others" if len(found) > _NAMES_TOLD else "")
-    return (f"it fails for good, as step {shown} was done and the store has not kept what it returned: a retry does it "
-            "again")
+    return (f"it fails permanently, as step {shown} was done and the store has not kept what it returned: a retry does "
+            "it again")
 
 
 def told_compensated(job_id: str) -> str:

@@ -172,18 +172,18 @@ def rings_for(flags: int) -> tuple[str, ...]:
 
 def put_limit(key: str, limit: KeyLimit) -> Put:
     """Return the write of a key's limits."""
-    return Put(LIMIT, key, encode(list(limit), what="a key's numbers"))
+    return Put(LIMIT, key, encode(list(limit), what="a key's limits"))
 
 
 def is_shut(key: str, limit: KeyLimit | None, stops: Sequence[KeyStop]) -> bool:
-    """Return True if a key's limit entry must admit nothing: it is stopped, or has own limits under a stopped prefix."""
+    """Return True if a key's limits must be masked: it is stopped, or has its own limits under a stopped prefix."""
     return any(stop.key == key or (limit is not None and stop.covers(key)) for stop in stops)
 
 
 def write_limit(key: str, limit: KeyLimit | None, *, shut: bool) -> Put | Drop:
     """Return the write or deletion of a key's limit entry."""
     if shut:
-        return Put(LIMIT, key, encode([*_SHUT, {"stopped": limit and list(limit)}], what="a key's numbers"))
+        return Put(LIMIT, key, encode([*_SHUT, {"stopped": limit and list(limit)}], what="a key's limits"))
     return Drop(LIMIT, key) if limit is None else put_limit(key, limit)
 
 
@@ -239,7 +239,7 @@ def stop_in(note: KvEntry) -> KeyStop:
         case [str(reason), str(by), int(since_ms), *_]:
             return KeyStop(note.id, note.place or None, reason, by, since_ms)
         case _:
-            return KeyStop(note.id, note.place or None, "its note can't be read")
+            return KeyStop(note.id, note.place or None, "its stored entry can't be read")
 
 
 def _decoded(data: bytes) -> Any:

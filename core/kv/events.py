@@ -271,5 +271,5 @@ def _nobody(box: str, name: str, state: JobState | None) -> NotFound:
         return NotFound(f"no job has the id {box!r}, so nobody gets the event {name!r}: it was never pushed here, or "
                         "was pruned, purged or forgotten", box)
     how = {JobState.COMPLETED: "has completed", JobState.CANCELLED: "was cancelled"}.get(
-        state, "has failed for good (after `callboard failed retry` it takes events again)")
+        state, "has failed permanently (after `callboard failed retry` it takes events again)")
     return NotFound(f"job {box} {how}, so nobody gets the event {name!r}", box)

@@ -100,7 +100,7 @@ class Opening:
     def told(self, queue: str) -> str:
         """Return the text that follows "queue NAME is": the status with the hours and time left, or with a remedy."""
         if self.until_ms is None:
-            return (f"{self.brief} ({self.unreadable}); set them anew with `callboard limit {queue} --open HOURS`, or "
+            return (f"{self.brief} ({self.unreadable}); set them again with `callboard limit {queue} --open HOURS`, or "
                     "lift them with `--open always`")
         left = span(self.until_ms - self.at_ms)
         return f"{self.brief}: it {'opens' if self.closed else 'closes'} in {left} (hours: {self.open})"
@@ -271,7 +271,7 @@ def _hours_of(data: bytes) -> Hours:
         case [list() as windows, str() as zone, *_] if len(zone) <= TEXT_MAX:
             return _checked([_stored_window(one) for one in cast("list[object]", windows)], zone)
         case _:
-            raise CodecError("they are no list of windows with a time zone")
+            raise CodecError("they are not a list of windows with a time zone")
 
 
 def _stored_window(window: object) -> tuple[int, int]:

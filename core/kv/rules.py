@@ -65,34 +65,34 @@ class Writes(NamedTuple):
 def check(changes: Sequence[Change]) -> None:
     """Raise InvalidArgument for changes that some store could not apply."""
     if any(change.jobs for change in changes) and any(change.moves for change in changes):
-        raise InvalidArgument("one act on notes pushes jobs or moves jobs, not both; make two of it")
+        raise InvalidArgument("one key-value transaction pushes jobs or moves jobs, not both; split it in two")
     for change in changes:
         for write in change.writes:
             if isinstance(write, Put):
                 _check_put(write, change)
         for move in change.moves:
             if move.event not in MOVES:
-                raise InvalidArgument(f"no act on notes can order the event {move.event.value!r}", job=move.job_id)
+                raise InvalidArgument(f"a key-value write can't apply the event {move.event.value!r}", job=move.job_id)
             if move.event is Event.STAND_BACK and not (move.line.startswith(FOR_GATE) and len(move.line) <= LINE_MAX
                                                        and abs(move.place) <= NUMBER_MAX):
-                raise InvalidArgument(f"no job can wait to be let in at {move.place} of {move.line[:60]!r}",
+                raise InvalidArgument(f"no job can wait for admission at {move.place} of {move.line[:60]!r}",
                                       job=move.job_id)
 
 
 def _check_put(put: Put, change: Change) -> None:
     if not 0 < len(put.kind) <= KIND_MAX or ":" in put.kind:
-        raise InvalidArgument(f"a kind of notes has 1 to {KIND_MAX} characters and no colon, unlike {put.kind[:60]!r}")
+        raise InvalidArgument(f"an entry's kind has 1 to {KIND_MAX} characters and no colon, unlike {put.kind[:60]!r}")
     if len(put.id) > ID_MAX or len(put.line) > LINE_MAX:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored: its name may have {ID_MAX} characters, "
-                              f"and that of its line {LINE_MAX}")
+                              f"and that of its list {LINE_MAX}")
     if abs(put.place) > _PLACE_MAX:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored at {put.place}, beyond {_PLACE_MAX}")
     if isinstance(put.data, AckChanges) and put.data.n not in change.hears:
-        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} takes its data from news that its change does not hear")
+        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} takes its data from an unacknowledged change feed item")
     # The sender of an event locks no job. The leader names the job when it handles the wake-up request.
     called = put.kind == EVENT and any(isinstance(one, Put) and one[:2] == (WAKES, put.id) for one in change.writes)
     if put.kind in OF_A_JOB and put.line not in _named(change) and not called:
-        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} goes with the job of its line, whose run has to put it")
+        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} belongs to the job of its list, whose run must write it")
 
 
 def _named(change: Change) -> list[str]:

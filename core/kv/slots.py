@@ -63,7 +63,7 @@ def orders_of(notes: Iterable[tuple[str, bytes]], queues: Collection[str] | None
             found += [(number, Desired(queue, node, slots)) for number, queue, slots, *_ in _rows(data)
                       if queues is None or queue in queues]
         except CodecError as error:
-            unreadable.append(f"the orders for slots on node {node!r} can't be read: {error.message}")
+            unreadable.append(f"the slot overrides on node {node!r} can't be read: {error.message}")
     return SlotOverrides(tuple(order for _, order in sorted(found)), "; ".join(sorted(unreadable)))
 
 
@@ -90,7 +90,7 @@ def _order(store: KvStore, queue: str, node: str, slots: int | None) -> None:
         writes = _ordered(notes, queue, node, slots)
         return Change((*writes, move_guard(DESIRED)), (hold_guard(DESIRED, guard),), rings=("nodes",)), None
 
-    decide_and_write(store, [ask_guard(DESIRED), InList(DESIRED)], decide, "the orders for slots")
+    decide_and_write(store, [ask_guard(DESIRED), InList(DESIRED)], decide, "the slot overrides")
 
 
 def _ordered(notes: Sequence[KvEntry], queue: str, node: str, slots: int | None) -> list[Put | Drop]:
@@ -111,7 +111,7 @@ def _ordered(notes: Sequence[KvEntry], queue: str, node: str, slots: int | None)
 
 
 def _put(node: str, rows: Rows) -> Put:
-    return Put(DESIRED, node, encode([rows], what=f"the list of orders for slots on node {node!r}"))
+    return Put(DESIRED, node, encode([rows], what=f"the list of slot overrides on node {node!r}"))
 
 
 def _rows(data: bytes) -> Rows:
@@ -120,7 +120,7 @@ def _rows(data: bytes) -> Rows:
         case [list() as rows, *_] if all(map(_is_order, cast("list[object]", rows))):
             return cast("Rows", rows)
         case _:
-            raise CodecError("not a list of orders")
+            raise CodecError("not a list of overrides")
 
 
 def _is_order(row: object) -> bool:

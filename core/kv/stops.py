@@ -102,7 +102,7 @@ def _stop(order: StopKey, found: Found) -> tuple[Change | None, Done]:
                              "that one unless it says replace=True (--replace)")
     stops[stop.key] = stop
     if len(stops) > STOPS_MAX:
-        raise InvalidArgument(f"{STOPS_MAX:,} keys are stopped already: start some, or stop their family, as account:*")
+        raise InvalidArgument(f"{STOPS_MAX:,} keys are stopped already: start some, or stop a key prefix, as account:*")
     put = Put(STOP, stop.key, encode([stop.reason, stop.by, now_ms], what="a key's stop"), place=until_ms or 0)
     return _change(found, stops, put, move_guard(GATES)), Done(1)
 
@@ -112,7 +112,7 @@ def _start(key: str, found: Found) -> tuple[Change | None, Done]:
     stops.pop(key, None)
     families = ", ".join(stop.key for stop in stops.values() if stop.covers(key))
     had = any(note.id == key for note in found.notes[1])
-    return _change(found, stops), Done(int(had), families and f"it stays stopped with its family {families}")
+    return _change(found, stops), Done(int(had), families and f"it stays stopped with its key prefix {families}")
 
 
 def _change(found: Found, stops: Mapping[str, KeyStop], *puts: Put) -> Change | None:

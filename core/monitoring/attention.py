@@ -17,13 +17,13 @@ DIED: Final = ("ChildDied", "NodeLost")
 """The error kinds of processes that died. They carry no exception from the job."""
 REMEDIES: Final = {
     "unknown_job": "no node knows this job: start one whose app defines it",
-    "no_key": "no node has the payload key that they are sealed with",
-    "not_sealed": "all nodes take only sealed jobs, and these are not",
+    "no_key": "no node has the payload key that they are encrypted with",
+    "not_sealed": "all nodes take only encrypted jobs, and these are not",
     "unserved": "no node serves this queue: start one that does",
     "stopped": "it is stopped until somebody starts it",
     "limit": "its limit is 0, so none of them starts",
     "step": "one before them failed: retry it, or cancel the workflow",
-    "hours": "it is closed, as its opening hours can't be read: set them anew with `callboard limit`",
+    "hours": "it is closed, as its opening hours can't be read: set them again with `callboard limit`",
 }
 
 

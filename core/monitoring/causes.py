@@ -203,7 +203,7 @@ def error_of(job: JobRecord) -> ErrorRecord:
     try:
         return decode_error(job.error)
     except CodecError:
-        return ErrorRecord("Unknown", "what it failed of can't be read")
+        return ErrorRecord("Unknown", "its error can't be read")
 
 
 def cause_of(name: str, error: ErrorRecord) -> Cause:

@@ -69,17 +69,17 @@ def did_of(what: str, fields: Fields) -> str:
     where = f"on {fields.get('node') or 'each node'}"
     known = {
         "Scale": f"set {{}} to {value} {where}" if value else
-                 f"lifted the order to scale {{}}{f' {where}' if fields.get('node') else ''}",
+                 f"lifted the slot override of {{}}{f' {where}' if fields.get('node') else ''}",
         "SetLimits": f"limited {{}} to {value}" if value else "lifted the limits of {}",
-        "SetKeyLimit": f"let {{}} have {value}" if value else "took the numbers of the key {} away",
+        "SetKeyLimit": f"limited the key {{}} to {value}" if value else "lifted the limits of the key {}",
         "SetHours": f"set the opening hours of {{}} to {value}" if value else "lifted the opening hours of {}",
         SAVED: f"saved the cron entry {{}} with {value}",
         API_REVOKE: "revoked the tokens named {}",
         "ForgetState": "forgot the state of {}",
         "RunSchedule": "ran the cron entry {}",
         "RemoveSchedule": "removed the cron entry {}",
-        "AdoptCluster": f"had the store obey the cluster backend {fields.get('backend')}"}
-    return known.get(what, f"gave the order {what}{' for {}' if fields else ''}")
+        "AdoptCluster": f"switched the store to the cluster backend {fields.get('backend')}"}
+    return known.get(what, f"ran the admin command {what}{' for {}' if fields else ''}")
 
 
 def value_of(what: str, fields: Fields) -> str:

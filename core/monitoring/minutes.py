@@ -134,7 +134,7 @@ def _busiest(rows: dict[str, list[int]], join: Callable[[Iterable[int]], int] = 
 
 
 def _encode(value: object) -> bytes:
-    return encode(value, max_bytes=NOTE_MAX_BYTES, what="a minute's note")
+    return encode(value, max_bytes=NOTE_MAX_BYTES, what="a minute's report")
 
 
 def pool_minute(data: bytes) -> PoolMinute:
@@ -144,7 +144,7 @@ def pool_minute(data: bytes) -> PoolMinute:
             return PoolMinute(node, pool, slots, float(busy), {
                 queue: Ended(*row) for queue, row in rows_in(ended, len(_COUNTED))})
         case _:
-            raise CodecError("not a pool's note of a minute")
+            raise CodecError("not a pool's report of a minute")
 
 
 def leaders_minute(data: bytes) -> Mapping[str, Waiting]:
@@ -153,7 +153,7 @@ def leaders_minute(data: bytes) -> Mapping[str, Waiting]:
         case [dict() as queues, *_]:
             return {queue: Waiting(*row) for queue, row in rows_in(queues, len(Waiting._fields))}
         case _:
-            raise CodecError("not a leader's note of a minute")
+            raise CodecError("not a leader's report of a minute")
 
 
 def rows_in(found: dict[Any, Any], columns: int) -> Iterable[tuple[str, Sequence[int]]]:

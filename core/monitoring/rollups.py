@@ -181,7 +181,7 @@ def unpack(data: bytes) -> Rollup:
                            _named(keys, KeyUse._make, len(KeyUse._fields)),
                            _named(nodes, NodeRuns._make, len(NodeRuns._fields)))
         case _:
-            raise CodecError("not a note of the history")
+            raise CodecError("not a history entry")
 
 
 def _fitting(value: Callable[[int], object]) -> bytes:
@@ -191,7 +191,7 @@ def _fitting(value: Callable[[int], object]) -> bytes:
         if len(data := encode(value(most), max_bytes=_LOOSE_BYTES, flat=True)) <= NOTE_MAX_BYTES:
             return data
         most //= 2
-    return encode(value(0), max_bytes=NOTE_MAX_BYTES, what="a note of the history")
+    return encode(value(0), max_bytes=NOTE_MAX_BYTES, what="a history entry")
 
 
 def _greatest(rows: Mapping[str, Sequence[float]], most: int) -> dict[str, list[int]]:
@@ -226,7 +226,7 @@ def _job_rows(jobs: Mapping[JobKey, Runs], most: int) -> list[list[object]]:
 
 def _jobs_in(rows: Any) -> dict[JobKey, Runs]:
     if not isinstance(rows, list):
-        raise CodecError("not the job types of a note")
+        raise CodecError("not the job types of a history entry")
     return dict(map(_job_in, cast("list[object]", rows)))
 
 

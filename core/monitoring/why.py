@@ -104,7 +104,7 @@ def why(job: JobRecord, around: WaitContext) -> Reason:
     stops = _cut_off(job) if job.state in LIVE else 0
     if stops < _STOPS:
         return reason
-    told = (f"Stops of its nodes have cut it off {stops} times, and it began anew each time: give nodes a longer "
+    told = (f"Stops of its nodes have cut it off {stops} times, and it restarted each time: give nodes a longer "
             "--stop-grace, or let it keep what it has when `current_job().stopping`")
     return reason._replace(sentence=f"{reason.sentence}. {told}")
 
@@ -113,7 +113,7 @@ def _prefetched(job: JobRecord, around: WaitContext, reason: Reason) -> Reason:
     """Name the key that a prefetched job waits for. A start takes precedence, as the handover is stored late."""
     if not around.follows or job.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
         return reason
-    told = f"was sent ahead of key {around.follows}, and starts when a job that holds that key ends"
+    told = f"was prefetched for key {around.follows}, and starts when a job that holds that key ends"
     if reason.code == "taken":
         return reason._replace(sentence=f"it waits on node {job.node} for its key: it {told}, or has started just now")
     return reason if reason.code == "running" else reason._replace(sentence=f"{reason.sentence}. Besides, it {told}")
@@ -136,7 +136,7 @@ def _ended(job: JobRecord, around: WaitContext) -> Reason:
     advice = f"; {describe_remedy(job.id, remedy)}" if job.state is JobState.FAILED or remedy.compensated else ""
     told = {
         JobState.COMPLETED: f"it completed {when}, at attempt {job.attempts}",
-        JobState.FAILED: f"it failed for good {when}{_because(job)}",
+        JobState.FAILED: f"it failed permanently {when}{_because(job)}",
         JobState.CANCELLED: f"it was cancelled {when}{_because(job)}",
     }
     how = told.get(job.state, "an operator purged or forgot it")
@@ -211,7 +211,7 @@ def _shelved(job: JobRecord, around: WaitContext) -> Reason:
     if all(view.draining for view in knowing):
         return Reason("draining", f"every node that knows job {job.name} is draining ({_nodes(knowing)})")
     fault = ("does not know" if job.line == shelf_line(job.queue, job.name) else
-             "has another form of" if need else "has not the payload key for")
+             "has another signature for" if need else "lacks the payload key for")
     return Reason("known_elsewhere", f"a node that it was given to {fault} job {job.name}; {_nodes(knowing)} "
                                      f"{'does' if len(knowing) == 1 else 'do'}: the leader assigns it there within "
                                      "seconds, if there is room")
@@ -222,15 +222,15 @@ def _missing(job: JobRecord, what: Missing, serving: str, need: str) -> Reason:
     if what == "unfit":
         return Reason(what, f"no node that serves queue {job.queue} has a function for job {job.name} that "
                             f"{in_words(need)} (serving it: {serving}): start one with such code, or `callboard cancel "
-                            f"{job.id}`; the job was handed back before any of it ran, uncharged")
+                            f"{job.id}`; the job was released before any of it ran, uncharged")
     if what == "unknown_job":
         told = f"knows job {job.name} (serving it: {serving}): start one whose app defines it"
     elif what == "no_key":
-        told = (f"has the payload key that this job {job.name} is sealed with (serving it: {serving}): give that key, "
-                "too, to one in CALLBOARD_PAYLOAD_KEY, and restart it")
+        told = (f"has the payload key that this job {job.name} is encrypted with (serving it: {serving}): give that "
+                "key, too, to one in CALLBOARD_PAYLOAD_KEY, and restart it")
     else:
-        told = (f"takes job {job.name} (serving it: {serving}), for it is not sealed: let CALLBOARD_PAYLOAD_KEY of one "
-                "end with ,plain, and restart it")
+        told = (f"takes job {job.name} (serving it: {serving}), as it is not encrypted: let CALLBOARD_PAYLOAD_KEY of "
+                "one end with ,plain, and restart it")
     return Reason(what, f"no node that serves queue {job.queue} {told}; the job was tried, uncharged, and is not tried "
                         "again until then")
 
@@ -323,7 +323,7 @@ def _crowded(job: JobRecord, around: WaitContext, nodes: list[SessionView]) -> R
     if spoiled:
         return Reason("spoiled_count", f"the store says that {_nodes(spoiled)} has {spoiled[0].held:,} jobs, which "
                                        "can't be: another program changed its row; start that node again, and it "
-                                       "counts anew")
+                                       "counts again")
     slots = sum(_slots(view, queue) or 0 for view in nodes)
     return Reason("no_room", f"all {slots:,} slots that serve queue {queue} are taken ({_nodes(nodes)}), and "
                              f"{around.counts.ready:,} jobs of it are ready, this one among them; they go by priority, "
@@ -356,7 +356,7 @@ def _running(job: JobRecord, around: WaitContext) -> Reason:
                                    "session")
     if job.started_ms is None:
         return Reason("taken", f"node {job.node} took it {_ago(job.taken_ms, around)}, and starts it when one of its "
-                               "children is free, or has started it just now")
+                               "worker processes is free, or has started it just now")
     told = f"; it says {job.progress.message or 'how far it is'}" if job.progress else ""
     if job.progress is not None and job.progress.fraction is not None:
         told += f" ({job.progress.fraction:.0%})"

@@ -21,8 +21,8 @@ class BoardStore(Protocol):
         """Return a sorted page of up to 1,000 jobs in one state. `after` continues from an earlier page.
 
         Ready jobs come in assignment order, and need a queue. Delayed and waiting jobs sort by wait list, position and
-        push order (`core.storage.wait_lists.SPANS`): delayed ones by due time, unroutable ones last. Finished jobs come most
-        recently finished first. For other states, use `jobs`.
+        push order (`core.storage.wait_lists.SPANS`): delayed ones by due time, unroutable ones last. Finished jobs
+        come most recently finished first. For other states, use `jobs`.
 
         At most 10,000 rows are scanned, so a page filtered by queue may be short or empty and still have a next page.
 

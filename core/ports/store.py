@@ -97,8 +97,8 @@ class LeaderStore(Protocol):
 
         Unroutable jobs, whose wait list the plan must name, go in push order and always to `assigned`. The other jobs
         for `take_for` go straight to `running` and are returned. One call returns at most
-        `core.execution.prefetch.TAKE_MAX_BYTES` of arguments, plus the job that crosses that limit; the rest stay ready.
-        A store that rewrites arguments at each move applies this limit to other sessions too.
+        `core.execution.prefetch.TAKE_MAX_BYTES` of arguments, plus the job that crosses that limit; the rest stay
+        ready. A store that rewrites arguments at each move applies this limit to other sessions too.
 
         After a plan that assigned nothing, including an empty one, the leader is waiting. It is notified once, when a
         job becomes ready in a queue that had none or a node gains capacity for ready jobs, and then not until it waits
@@ -107,9 +107,9 @@ class LeaderStore(Protocol):
 
         Such a plan may set direct-dispatch rules (`standing`), which replace the previous ones. They end when the wait
         does: on a notification, an assignment or a new epoch. None is set while a job waits to run alone. A push of a
-        single job that `core.leader.direct_dispatch.may_be_given` follows its queue's rule, with a new token of this epoch,
-        only if `assign` would give the job to that pool, the pool holds fewer than `most` jobs, the queue has no ready
-        job, and the node sends heartbeats (`core.leader.direct_dispatch.beats`) and is listening (see `hear`).
+        single job that `core.leader.direct_dispatch.may_be_given` follows its queue's rule, with a new token of this
+        epoch, only if `assign` would give the job to that pool, the pool holds fewer than `most` jobs, the queue has no
+        ready job, and the node sends heartbeats (`core.leader.direct_dispatch.beats`) and is listening (see `hear`).
         """
         ...
 

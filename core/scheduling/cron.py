@@ -87,30 +87,31 @@ def parse(line: str, timezone: str) -> CronExpression:
     """
     zone(timezone)
     if len(line) > LINE_MAX:
-        raise InvalidSchedule(f"a cron line has at most {LINE_MAX} characters, not {len(line):,}")
+        raise InvalidSchedule(f"a cron expression has at most {LINE_MAX} characters, not {len(line):,}")
     text = line.strip()
     if text.lower().startswith("@every"):
         return CronExpression(_every(text), timezone)
     if text.startswith("@"):
         if text.lower() not in ALIASES:
-            raise InvalidSchedule(f"cron line {line!r} is no known alias{did_you_mean(text.lower(), ALIASES)}; "
-                                  f"they are {', '.join(ALIASES)}, and such as '@every 30s'")
+            raise InvalidSchedule(f"cron expression {line!r} is not a known alias"
+                                  f"{did_you_mean(text.lower(), ALIASES)}; they are {', '.join(ALIASES)}, "
+                                  "and such as '@every 30s'")
         text = ALIASES[text.lower()]
     fields = text.split()
     if len(fields) != _FIELDS:
-        raise InvalidSchedule(f"cron line {line!r} has {len(fields)} fields, but needs five: "
+        raise InvalidSchedule(f"cron expression {line!r} has {len(fields)} fields, but needs five: "
                               "minute hour day-of-month month day-of-week, for example '0 9 * * MON-FRI'")
     text = " ".join(_rolled_out(field, *_ROUND[at]) if at in _ROUND else field for at, field in enumerate(fields))
     try:
         first = next(CronSim(text, _FROM), None)
     except CronSimError as error:
         if not _fields_are_valid(fields):
-            raise InvalidSchedule(f"cron line {line!r} can't be read: {_reason(error)}; "
+            raise InvalidSchedule(f"cron expression {line!r} can't be read: {_reason(error)}; "
                                   "fields are minute (0-59) hour (0-23) day (1-31) month (1-12) weekday (0-7)",
                                   cause=error) from error
         first = None  # each field is right, and the day exists in none of its months
     if first is None:
-        raise InvalidSchedule(f"cron line {line!r} never fires: no such day comes within 50 years; "
+        raise InvalidSchedule(f"cron expression {line!r} never fires: no such day comes within 50 years; "
                               "check day of month, month and day of week")
     return CronExpression(text, timezone)
 
@@ -119,8 +120,8 @@ def _every(text: str) -> str:
     """Validate and normalise an `@every` expression. Raises InvalidSchedule."""
     line = " ".join(text.lower().split())
     if not 0 < _period_s(line) <= _EVERY_MAX_S:
-        raise InvalidSchedule(f"cron line {text!r} can't be read: @every takes a whole number with s, m or h, from a "
-                              "second to a year, for example '@every 30s' or '@every 90m'")
+        raise InvalidSchedule(f"cron expression {text!r} can't be read: @every takes a whole number with s, m or h, "
+                              "from a second to a year, for example '@every 30s' or '@every 90m'")
     return line
 
 
@@ -143,8 +144,8 @@ def check_steps(cron: CronExpression) -> None:
             if int(step) > size:
                 longer = ("; '0 */3 * * *' and '30 1-23/3 * * *' together are every 90 minutes" if units == "minutes"
                           else "; name the times instead")
-                raise InvalidSchedule(f"cron line {cron.line!r}: */{step} would fire once each {whole}, for {units} "
-                                      f"begin anew with it: a step is at most {size}{longer}")
+                raise InvalidSchedule(f"cron expression {cron.line!r}: */{step} would fire once each {whole}, "
+                                      f"since {units} restart with it: a step is at most {size}{longer}")
 
 
 def _rolled_out(field: str, first: int, count: int, names: tuple[str, ...]) -> str:
@@ -200,7 +201,7 @@ def next_after(cron: CronExpression, after_ms: int) -> int | None:
             if tick_ms > after_ms:
                 return tick_ms
     except CronSimError as error:
-        raise InvalidSchedule(f"cron line {cron.line!r} can't be read: {_reason(error)}", cause=error) from error
+        raise InvalidSchedule(f"cron expression {cron.line!r} can't be read: {_reason(error)}", cause=error) from error
     return None
 
 

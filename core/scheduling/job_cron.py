@@ -73,7 +73,8 @@ class Cron:
         line = self.line
         if isinstance(line, str):  # pyright: ignore[reportUnnecessaryIsInstance] # users may give anything
             line = line.replace("\t", " ")  # as a crontab has it
-        read = parse(text(line, "a cron line", LINE_MAX), zone if isinstance(self.timezone, _Unset) else self.timezone)
+        read = parse(text(line, "a cron expression", LINE_MAX),
+                     zone if isinstance(self.timezone, _Unset) else self.timezone)
         check_steps(read)
         window_s = DEFAULT_WINDOW_S[check_policy(self.missed)]
         if self.window is not None:
@@ -90,10 +91,10 @@ def entries_of(job: str, given: object, zone: str = "UTC") -> tuple[CronEntry, .
     """
     several = cast("Sequence[object]", given if isinstance(given, (list, tuple)) else (given,))
     if not several:
-        raise InvalidSchedule(f"job {job!r} is given no cron line: leave cron= out", job=job)
+        raise InvalidSchedule(f"job {job!r} is given no cron expression: leave cron= out", job=job)
     entries = tuple((one if isinstance(one, Cron) else Cron(cast("str", one))).entry(job, zone) for one in several)
     if len({entry.name for entry in entries}) < len(entries):
-        raise InvalidSchedule(f"job {job!r} has one cron line twice; callboard.Scheduler takes a name for each",
+        raise InvalidSchedule(f"job {job!r} has one cron expression twice; callboard.Scheduler takes a name for each",
                               job=job)
     return entries
 

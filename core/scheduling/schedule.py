@@ -68,7 +68,7 @@ def check_policy(missed: str) -> str:
     """
     if missed not in DEFAULT_WINDOW_S:
         hint = did_you_mean(missed, DEFAULT_WINDOW_S)
-        raise InvalidSchedule(f"missed={missed!r} is no policy for missed ticks{hint}; it is 'skip', 'once' or 'all'")
+        raise InvalidSchedule(f"missed={missed!r} is not a policy for missed ticks{hint}; use 'skip', 'once' or 'all'")
     return missed
 
 
@@ -86,7 +86,7 @@ def due(row: ScheduleRow, now_ms: int) -> Decision:
     if row.unreadable:
         raise InvalidSchedule(row.unreadable)
     if row.job.body.startswith(SEALED):
-        raise InvalidSchedule(f"the schedule {row.name!r} is sealed, and this node has no payload key "
+        raise InvalidSchedule(f"the schedule {row.name!r} is encrypted, and this node has no payload key "
                               "(CALLBOARD_PAYLOAD_KEY): it does not fire while this node leads")
     policy = check_policy(row.missed)
     if not 0 <= row.window_s <= DELAY_MAX_S:

@@ -91,7 +91,7 @@ def _backoff(found: Any) -> Backoff | None:
 
 
 def packable(job: NewJob) -> bool:
-    """Return True if jobs with these options may share a batch: they need no individual handling while all goes well."""
+    """Return True if jobs with these options may share a batch: normally they need no individual handling."""
     return job.unique is None and job.gate is None and not (job.waits or job.at_most_once or job.name == FLOW_NAME)
 
 

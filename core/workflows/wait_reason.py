@@ -34,7 +34,7 @@ def _member(job_id: str, plan: FlowPlan, found: Mapping[str, Stage], place: tupl
     before = [plan.step(name) for name in step.after]
     if found[step.name] is Stage.BLOCKED:
         bad = [one.name for one in before if one is not None and found[one.name] in (Stage.FAILED, Stage.BLOCKED)]
-        advice = advice or f"`callboard failed retry {flow_of(job_id)}` begins anew what failed, and then goes on"
+        advice = advice or f"`callboard failed retry {flow_of(job_id)}` runs again what failed, and then goes on"
         return "step_failed", f"it waits for {_named(bad)}, which did not complete; {advice}"
     if step.anew:
         return "steps", "it waits for steps that are to be done once more, and for those of them that still run"
