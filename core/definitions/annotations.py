@@ -161,14 +161,14 @@ def members(annotation: Any) -> Iterator[Any]:
         yield annotation
 
 
-def says_more(annotation: Any) -> bool:
+def is_non_plain(annotation: Any) -> bool:
     """Return True if an annotation contains, at any depth, a type that is not plain data."""
     for member in members(annotation):
         origin, args = typing.get_origin(member) or member, typing.get_args(member)
         if origin not in LISTS and origin not in MAPS:
             if member not in _SCALARS and not isinstance(member, typing.TypeVar):
                 return True
-        elif any(map(says_more, args)) or (origin in MAPS and args and args[0] not in (str, Any)):
+        elif any(map(is_non_plain, args)) or (origin in MAPS and args and args[0] not in (str, Any)):
             return True
     return False
 
@@ -204,6 +204,6 @@ def returned_by(function: Any) -> Any:
         if not hasattr(plain, "__globals__"):  # a callable object
             plain = inspect.unwrap(type(plain).__call__)
         found = _read(plain.__annotations__["return"], plain.__globals__)  # parameters' annotations may be unreadable
-        return found if says_more(found) else None
+        return found if is_non_plain(found) else None
     except Exception:  # noqa: BLE001 - such as a name imported only for type checkers
         return None

@@ -134,7 +134,7 @@ class JobOptions:
         merged = JobOptions(*[lower if upper is None else upper
                               for upper, lower in zip(_values(self), _values(below), strict=True)])
         if merged.at_most_once:
-            once_or_more(self.max_attempts)
+            check_single_attempt(self.max_attempts)
             merged = replace(merged, max_attempts=1)
         delay_s, expires_s = merged.delay_s, merged.expires_s
         if expires_s is not None and delay_s is not None and delay_s >= expires_s:
@@ -169,7 +169,7 @@ def patterns_in(own: JobOptions, given: JobOptions) -> JobOptions | None:
     return left if has_patterns(left) else None
 
 
-def once_or_more(max_attempts: int | None) -> None:
+def check_single_attempt(max_attempts: int | None) -> None:
     """Check the `max_attempts` of an at_most_once job. Raises InvalidArgument if it is more than one."""
     if max_attempts is not None and max_attempts > 1:
         raise InvalidArgument(f"max_attempts={max_attempts} contradicts at_most_once: such a job never starts twice; "
@@ -375,7 +375,7 @@ def parse_options(given: Mapping[str, Any], *, allowed: Iterable[str] = PUSH_OPT
         if value is not None and option.field:
             found[option.field] = option.check(value)
     if found.get("at_most_once"):
-        once_or_more(found.get("max_attempts"))
+        check_single_attempt(found.get("max_attempts"))
     for key in filter(looks_like_rate, found.get("limit") or ()):
         warnings.warn(f"limit={key!r} is the name of a key, and sets no rate: {HOW_TO_LIMIT}", stacklevel=2)
     return JobOptions(**found)

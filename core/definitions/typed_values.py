@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import msgspec
 
 from callboard.core.codec import decode
-from callboard.core.definitions.annotations import AS_ANNOTATED, label, members, says_more
+from callboard.core.definitions.annotations import AS_ANNOTATED, is_non_plain, label, members
 from callboard.core.definitions.time_zones import ZonedPacker, with_zones
 from callboard.core.definitions.unset import unset_in, with_unset
 from callboard.core.errors import TimeLimitExceeded
@@ -75,7 +75,7 @@ def as_fitting(value: Any, annotation: Any, name: str, unset: object) -> Any:
         TypeError: No type fits.
     """
     told: Exception | None = None
-    for member in sorted(members(annotation), key=lambda one: (label(one) != name, says_more(one) != bool(name))):
+    for member in sorted(members(annotation), key=lambda one: (label(one) != name, is_non_plain(one) != bool(name))):
         try:
             return with_unset(_back(value, member), unset)
         except TimeLimitExceeded:

@@ -9,7 +9,7 @@ import typing
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from callboard.core.definitions.annotations import LISTS, MAPS, label, members, says_more
+from callboard.core.definitions.annotations import LISTS, MAPS, is_non_plain, label, members
 from callboard.core.definitions.time_zones import ZonedPacker
 from callboard.core.errors import CodecError
 from callboard.core.execution.result import Packed, packed_in
@@ -35,7 +35,7 @@ def as_returned(one: Packed) -> Any:
     Raises:
         CodecError: It does not fit the job's annotation in this process.
     """
-    annotation = _of_giver(one)
+    annotation = _return_type(one)
     return one.value if annotation is None else _made(one, annotation, f"job {one.job!r} is annotated with here")
 
 
@@ -91,7 +91,7 @@ def _taken(one: Packed, annotation: Any) -> Any:
     if annotation is None:
         return as_returned(one)
     own = "the receiving parameter is annotated with"
-    if _of_giver(one) is None:
+    if _return_type(one) is None:
         return _made(one, annotation, own)
     if any(label(member) == one.label for member in members(annotation)):
         with suppress(CodecError):  # it may be another type of that name
@@ -119,7 +119,7 @@ def _is_one_of(value: object, annotation: Any) -> bool:
 
 def _if_it_fits(value: Any, annotation: Any) -> Any:
     """Convert plain data to the consumer's type. Leave it unchanged if it does not fit, or that type is plain."""
-    if value is None or not says_more(annotation):
+    if value is None or not is_non_plain(annotation):
         return value
     try:
         made = _made(Packed(value), annotation, "")
@@ -132,7 +132,7 @@ def _if_it_fits(value: Any, annotation: Any) -> Any:
     return value  # a TypedDict would only have dropped keys
 
 
-def _of_giver(one: Packed) -> Any:
+def _return_type(one: Packed) -> Any:
     definition = registry.find(one.job) if one.label else None
     return None if definition is None else definition.annotations.returned
 

@@ -26,7 +26,7 @@ SMALL_PAGES: Final = f"{OURS}small pages"
 """Marks the first page that was closed below 64 KiB. Version 0.2 would take that for the last one and repeat the later
 steps, so this entry is stored as True, for which that version refuses the page."""
 _NAME_MAX: Final = 200
-_NAMES_TOLD: Final = 5
+_NAMES_SHOWN: Final = 5
 
 Verb = Literal["sleep", "receive", "run", "wait_first", "compensate"]
 
@@ -142,7 +142,7 @@ def told_twice(name: str) -> str:
 def told_undone(names: Iterable[str]) -> str:
     """Return the error message for steps that ran but whose results were not stored, which rules out a retry."""
     found = list(names)
-    shown = ", ".join(map(repr, found[:_NAMES_TOLD])) + (" and others" if len(found) > _NAMES_TOLD else "")
+    shown = ", ".join(map(repr, found[:_NAMES_SHOWN])) + (" and others" if len(found) > _NAMES_SHOWN else "")
     return (f"it fails permanently, as step {shown} was done and the store has not kept what it returned: a retry does "
             "it again")
 
@@ -154,5 +154,5 @@ def told_compensated(job_id: str) -> str:
 
 def told_replayed(names: Sequence[str]) -> str:
     """Return the note for a failed attempt in which these steps raised a stored error."""
-    return (f"step {', '.join(map(repr, names[:_NAMES_TOLD]))} was not tried again: it failed in an earlier run, and "
+    return (f"step {', '.join(map(repr, names[:_NAMES_SHOWN]))} was not tried again: it failed in an earlier run, and "
             "the job went on from that. To have it tried again, raise its error, or `raise ... from` it.")

@@ -165,7 +165,7 @@ def put_flags(job_id: str, flags: int) -> Put:
     return Put(HOLDS, job_id, None, place=flags)
 
 
-def rings_for(flags: int) -> tuple[str, ...]:
+def topics_for(flags: int) -> tuple[str, ...]:
     """Return the topics to notify when a job with these flags gets new ones."""
     return (SUCCESSORS_TOPIC,) if flags == SUCCESSOR else ()
 
@@ -200,7 +200,7 @@ def _change(step: AdmissionStep, guard: Sequence[Expect]) -> Change:
 def _move(step: AdmissionStep, guard: Sequence[Expect]) -> Change:
     job_id, was, flags, about = step.row
     if step.line == LET_IN == was:
-        return Change([put_flags(job_id, step.place)], guard, rings=rings_for(flags))
+        return Change([put_flags(job_id, step.place)], guard, rings=topics_for(flags))
     if step.line == LET_IN:
         let_in = Move(job_id, Event.LET_IN, needed=True, leaves=was, place=step.due_ms)
         return Change([put_holds(job_id, about, step.place)], guard, moves=[let_in])

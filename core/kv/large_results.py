@@ -229,7 +229,7 @@ class Over(NamedTuple):
     files: Sequence[str]
 
 
-class Looked(NamedTuple):
+class Cleanup(NamedTuple):
     """The result of a cleanup check.
 
     Attributes:
@@ -255,12 +255,12 @@ def result_stays_ms(record: JobRecord | None, now_ms: int) -> int:
     return LATER_MS if record.state in LIVE else 0  # its node may yet report the run that wrote it
 
 
-def look(store: JobStore, epoch: Epoch) -> Looked:
+def look(store: JobStore, epoch: Epoch) -> Cleanup:
     """Process the first due entries, and delete expired parts. Raises as `LeaderStore` operations do."""
     found = store.notes([InList(LARGE, limit=LOOKS_MAX, last=None), ANY_DUE], epoch)
     due = _first(found.notes[0])
     if not due:
-        return Looked((), more=False, tags_due=bool(found.notes[1]))
+        return Cleanup((), more=False, tags_due=bool(found.notes[1]))
     # Jobs are read after the entries, and a writer updates its entry first, so new data is never taken for expired.
     every = [kept for _, kept in due if kept is not None]
     records = {record.id: record for record in store.records([kept.owner for kept in every if kept.expires])}
@@ -276,7 +276,7 @@ def look(store: JobStore, epoch: Epoch) -> Looked:
     noted = store.note([_change(note, kept, stays_ms(kept)) for note, kept in due], epoch)
     over = [Over(note.id, noted.version, kept.files) for (note, kept), done in zip(due, noted.done, strict=True)
             if done and kept is not None and kept.files and not stays_ms(kept)]
-    return Looked(over, more=len(due) == LOOKS_MAX or len(due) < len(found.notes[0]), tags_due=bool(found.notes[1]))
+    return Cleanup(over, more=len(due) == LOOKS_MAX or len(due) < len(found.notes[0]), tags_due=bool(found.notes[1]))
 
 
 def _first(notes: Sequence[KvEntry]) -> list[tuple[KvEntry, Kept | None]]:

@@ -22,8 +22,8 @@ from callboard.core.kv.admission import (
     is_shut,
     limit_in,
     put_flags,
-    rings_for,
     stop_in,
+    topics_for,
     write_limit,
 )
 from callboard.core.kv.compare_and_set import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
@@ -139,7 +139,7 @@ def _take_leaves(store: KvStore, stop: KeyStop) -> None:
     (notes,) = store.notes([InList(HOLDS)]).notes
     covered = {about for about in {note.data for note in notes} if any(map(stop.covers, about_of(about).keys))}
     changes = [Change([put_flags(note.id, without_leave(note.place) | UNTOUCHED * (not note.place & USED))],
-                      [Expect(HOLDS, note.id, note.version)], rings=rings_for(note.place))
+                      [Expect(HOLDS, note.id, note.version)], rings=topics_for(note.place))
                for note in notes if note.data in covered]
     for first in range(0, len(changes), IDS_MAX):
         store.note(changes[first : first + IDS_MAX], durable=True)

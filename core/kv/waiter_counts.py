@@ -47,17 +47,17 @@ def tenants_in(note: KvEntry) -> tuple[TenantWait, ...] | None:
     return None
 
 
-def census_in(note: KvEntry) -> tuple[WaiterGroup, ...] | None:
+def groups_in(note: KvEntry) -> tuple[WaiterGroup, ...] | None:
     """Return the counts by key, or None if they can't be read."""
     match _decoded(note):
         case [list(rows), *_]:
-            crowds = [crowd for row in rows if (crowd := _crowd(row)) is not None]
+            crowds = [crowd for row in rows if (crowd := _group(row)) is not None]
             return tuple(crowds) if len(crowds) == len(rows) <= CROWDS_MAX + 1 else None
         case _:
             return None
 
 
-def _crowd(row: Any) -> WaiterGroup | None:
+def _group(row: Any) -> WaiterGroup | None:
     match row:
         case [str(name), int(jobs), int(keys), dict(lines), *_] if len(lines) <= LINES_MAX and all(
                 type(line) is str and type(length) is int and 0 < length <= jobs for line, length in lines.items()):

@@ -13,7 +13,7 @@ from callboard.core.checks import PAGE_MAX
 from callboard.core.kv.admission import LIMIT, SPENT, STOP, keys_in
 from callboard.core.kv.stops import STOPS_MAX
 from callboard.core.kv.values import NUMBER_MAX, ByIds, InList
-from callboard.core.kv.waiter_counts import ASK_CENSUS, census_in, tenants_in
+from callboard.core.kv.waiter_counts import ASK_CENSUS, groups_in, tenants_in
 from callboard.core.limits.tenants import tenants_of
 from callboard.core.limits.wait_lists import KEY, RESTS, asked_ms_of
 from callboard.core.limits.wait_reason import Keys
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 NAMED_MAX: Final = 1_000
 """The maximum number of keys and key prefixes with limits that are read without being named."""
-CENSUS_OLD_MS: Final = 150_000
+COUNT_STALE_MS: Final = 150_000
 """The age at which a count is taken to be a former leader's. A leader counts at least once a minute."""
 _ROWS: Final = 1_000
 """The number of jobs sampled from all lists together. Each list still gets a few."""
@@ -92,7 +92,7 @@ def key_waits(store: JobStore, own: str = "") -> KeyWaits:
     found = store.notes([*_ALL_KEYS, *([ASK_CENSUS] if many else [])])
     named = keys_in(found.notes[0], (), found.notes[1])
     counts = [(note.place, crowds) for note in (found.notes[2] if many else ())
-              if found.now_ms - note.place < CENSUS_OLD_MS and (crowds := census_in(note)) is not None]
+              if found.now_ms - note.place < COUNT_STALE_MS and (crowds := groups_in(note)) is not None]
     counted_ms, crowds = counts[0] if counts else (None, ())
     tenants = tenants_in(found.notes[2][0]) if counts else ()
     if total and not counts:
