@@ -416,7 +416,7 @@ class JobContext(NamedTuple):
         return sign is not None and await sign.aseen(timeout_s)
 
     def progress(self, fraction: float | None = None, message: str = "") -> None:
-        """Report the job's progress, as often as you like. `queue.status` and `callboard job` show the latest report.
+        """Report the job's progress, as often as you like. `queue.job` and `callboard job` show the latest report.
 
         Args:
             fraction: The completed share, clamped to 0.0 to 1.0. The default, None, means unknown.
@@ -432,8 +432,8 @@ class JobContext(NamedTuple):
             ...         callboard.current_job().progress(page / pages, f"page {page}")
             >>> job_id = queue.push(export.bind(3))
             >>> _ = callboard.testing.drain(queue)
-            >>> queue.status(job_id).progress
-            1.0
+            >>> queue.job(job_id).progress
+            (1.0, 'page 3')
         """
         self.report({"fraction": _fraction(fraction), "message": progress_message(str(message))})
 

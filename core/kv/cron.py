@@ -25,7 +25,7 @@ CRON: Final = "cron"
 WRITTEN: Final = "cron"
 """The guard bumped when an entry is written, paused or removed, and when a debounced job is new or due sooner.
 
-Stores return its version as `Look.entries`.
+Stores return its version to the leader, in the field `entries`.
 """
 DEBOUNCED: Final = "debounced"
 """The other jobs that a leader pushes when their time has come: see `core/kv/debounce.py`."""
