@@ -79,7 +79,7 @@ def test_a_family_is_stopped_whatever_numbers_its_keys_have(rig: Rig):
     leader = Leader(rig)
     assert leader.settle() == 2
     assert numbers(rig) == given
-    assert start(rig, "account:3").text == "it stays stopped with its family account:*"
+    assert start(rig, "account:3").text == "it stays stopped with its key prefix account:*"
     assert start(rig, "account:*").count == 1
     assert leader.settle() == 4
     assert list(stopped(rig.store)) == ["account:1"]
@@ -182,6 +182,6 @@ def test_a_stop_that_cannot_be_read_holds_and_a_past_one_is_refused(rig: Rig):
     rig.store.note([Change([Put(notes.STOP, "k", b"\xc1")])])
     rig.store.push(limited("a"))
     assert Leader(rig).settle() == 0
-    assert stopped(rig.store)["k"].reason == "its note can't be read"
+    assert stopped(rig.store)["k"].reason == "its stored entry can't be read"
     with pytest.raises(InvalidArgument, match="would have ended"):
         stop(rig, for_s=-5)

@@ -227,7 +227,7 @@ def test_why_names_the_key_that_a_successor_waits_for(rig: Rig):
     Busy(rig)
     client = SimpleNamespace(store=rig.store, living=rig.store.sessions)
     holder, successor = (reason_of(client, rig.store.job(job_id)) for job_id in "ce")
-    assert "sent ahead of key k, and starts when a job that holds that key ends" in successor.sentence
+    assert "prefetched for key k, and starts when a job that holds that key ends" in successor.sentence
     assert "key k" not in holder.sentence
 
 

@@ -78,7 +78,7 @@ def test_lines_whose_names_differ_in_a_space_or_a_case_are_not_one(rig: Rig):
 
 def test_nobody_is_put_back_into_a_line_that_is_no_gates(rig: Rig):
     rig.push("a")
-    with pytest.raises(InvalidArgument, match="no job can wait to be let in"):
+    with pytest.raises(InvalidArgument, match="no job can wait for admission"):
         rig.store.note([Change(moves=[Move("a", Event.STAND_BACK, line="other")])])
     assert rig.state("a") is JobState.READY
 
@@ -107,5 +107,5 @@ def test_the_notes_of_a_run_go_with_its_job(rig: Rig, how: str, said: str):
 
 
 def test_only_a_run_puts_the_notes_that_go_with_its_job(rig: Rig):
-    with pytest.raises(InvalidArgument, match="whose run has to put it"):
+    with pytest.raises(InvalidArgument, match="whose run must write it"):
         rig.store.note([Change([put_steps("nobody", b"")])])

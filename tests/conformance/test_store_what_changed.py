@@ -50,17 +50,17 @@ def test_an_order_is_kept_with_who_gave_it_and_what_was_before(rig: Rig):
     give(rig, SetKeyLimit("stripe", None, 60, 10.0), SetPaused("q", paused=False), SetLimits("q"), SetHours("q"),
          Scale("q", 1, "n1"), Scale("q", None), by="grace")
     assert told(rig) == [
-        ("ada let stripe have 30 in 10 s", "was not set"), ("ada paused q", ""),
+        ("ada limited the key stripe to 30 in 10 s", "was not set"), ("ada paused q", ""),
         ("ada limited q to 1,000 waiting", "was not set"),
         ("ada set the opening hours of q to 22:00-06:00 Europe/Berlin", "was not set"),
         ("ada set q to 3 slots on each node", "was not set"), ("ada drained n1", ""),
         ("ada paused the cron entry hourly", ""),
-        ("grace let stripe have 60 in 10 s", "was 30 in 10 s, since then"),
+        ("grace limited the key stripe to 60 in 10 s", "was 30 in 10 s, since then"),
         ("grace resumed q", "was paused, since then"),
         ("grace lifted the limits of q", "was 1,000 waiting, since then"),
         ("grace lifted the opening hours of q", "was 22:00-06:00 Europe/Berlin, since then"),
         ("grace set q to 1 slot on n1", "was not set"),
-        ("grace lifted the order to scale q", "")]  # no one order brings back both that it lifted
+        ("grace lifted the slot override of q", "")]  # no one order brings back both that it lifted
 
 
 def test_what_changes_nothing_or_is_refused_is_not_kept(rig: Rig):
@@ -112,7 +112,7 @@ def test_what_a_newer_version_wrote_is_read_and_nonsense_is_counted(rig: Rig):
                             Put(CHANGE, "ahead", newer, "orders", 1 << 51),
                             Put(CHANGE, note.id, b"\xc1", "orders", note.place)])])
     give(rig, SetPaused("q", paused=False))
-    assert [text for text, _ in told(rig)] == ["bob gave the order Melt for q", "ada resumed q"]
+    assert [text for text, _ in told(rig)] == ["bob ran the admin command Melt for q", "ada resumed q"]
     assert read_changes(rig.store).unreadable == 2
 
 

@@ -57,7 +57,7 @@ def test_what_is_wrong_or_doubtful_is_said(tmp_path):
         assert "stripe was not stopped" in place.ok("key", "start", "stripe")
         assert "strpe starts again" in place.ok("key", "start", "strpe")
         place.ok("key", "stop", "account:*", "--until", (datetime.now(UTC) + timedelta(days=1)).isoformat())
-        assert "stays stopped with its family account:*" in place.ok("key", "start", "account:1")
+        assert "stays stopped with its key prefix account:*" in place.ok("key", "start", "account:1")
         for wrong in (("--until", "soon"), ("--until", "2001-01-01"), ("--for", "1m", "--until", "2030-01-01")):
             assert place.run("key", "stop", "stripe", *wrong).code == 2
         for key, how in (("a*b", {}), ("", {}), ("stripe", {"until": datetime(2030, 1, 1)}),  # noqa: DTZ001 - that is wrong

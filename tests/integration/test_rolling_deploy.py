@@ -199,7 +199,8 @@ for job in (shop.invoice.bind(1, language="en"), shop.bill.bind(1), shop.Letter(
             shop.decorated.bind(1, language="en"), shop.dated.bind(datetime.date(2026, 1, 2))):
     print(queue.push(job))
 """
-NEEDS = {"invoice": "takes argument language", "bill": "is content with order", "Letter": "takes argument copies",
+NEEDS = {"invoice": "takes argument language", "bill": "can be called with order",
+         "Letter": "takes argument copies",
          "decorated": "takes argument language", "dated": "reads argument day as date"}
 
 

@@ -66,7 +66,7 @@ def test_it_tells_what_broke_and_what_came_before(board, now):
     told = ["% against yesterday", "0.4 s yesterday", "grows by 330 a minute", "mail_receipt and import_rows",
             "as yesterday", "Version 2.14.0 came on pg-1 was 2.13.2, since",
             "3 minutes before it began. Only jobs that ran there fail.",
-            "grace let stripe have 60 in 10 s was 30 in 10 s, since", "pg-2 leads pg-1 led, since"]
+            "grace limited the key stripe to 60 in 10 s was 30 in 10 s, since", "pg-2 leads pg-1 led, since"]
     assert re.search(".*".join(map(re.escape, told)), text), text
     assert page.count('class="ghost"') == 4
 
@@ -99,7 +99,7 @@ def test_a_limit_is_set_back_once_and_by_who_may(board, url):
     assert reader.give(**sent, sure="yes").status_code == 403
     assert board.give(**sent, sure="yes").status_code == 303
     assert [row.limit for row in board.client.store.key_limits()] == [KeyLimit(None, 30, 10.0)]
-    assert "ada let stripe have 30 in 10 s was 60 in 10 s" in read(board.page("changes"))
+    assert "ada limited the key stripe to 30 in 10 s was 60 in 10 s" in read(board.page("changes"))
     board.client.limit_key("stripe", running=1)
     late = board.give(**sent, sure="yes")
     assert (late.status_code, "no longer as that change left it" in late.text) == (409, True)

@@ -116,7 +116,7 @@ def test_who_lacks_the_key_is_told_so_wherever_sealed_data_comes_up(key, tmp_pat
         monkeypatch.setenv(name, value)
     queue = connect(url)
     with closing(queue.store):
-        with pytest.raises(CodecError, match=f"sealed.*{VARIABLE}"):
+        with pytest.raises(CodecError, match=f"encrypted.*{VARIABLE}"):
             queue.result(done, timeout=0)
         with pytest.raises(JobFailed, match=r"Unsealed: .*payload key"):
             queue.result(failed, timeout=0)

@@ -97,7 +97,7 @@ def test_what_no_key_may_be_stays_in_its_family_and_apart_from_others(odd):
 
 
 @pytest.mark.parametrize(("key", "says"), [
-    ("{customer}:{custmer}", "did you mean 'customer'"), ("{customer}{rest}", "no argument"),
+    ("{customer}:{custmer}", "did you mean 'customer'"), ("{customer}{rest}", "not an argument"),
     ("{customer.id}", "nothing else"), ("{customer[0]}", "nothing else"), ("{customer}{", "write two"),
     ("{customer!r}", "nothing else"), ("{customer:>9}", "nothing else"),
 ])

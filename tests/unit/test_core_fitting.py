@@ -161,8 +161,9 @@ def test_where_there_is_no_room_for_all_needs_go_first():
 
 @pytest.mark.parametrize(("need", "words"), [
     ("language", "takes argument language"), ("order.note", "reads note in argument order"),
-    ("day:date", "reads argument day as date"), ("day:*", "takes argument day"), ("=a,b", "is content with a, b"),
-    ("=", "is content with no arguments"), ("#2", "takes 2 arguments by place"),
+    ("day:date", "reads argument day as date"), ("day:*", "takes argument day"),
+    ("=a,b", "can be called with a, b"),
+    ("=", "can be called with no arguments"), ("#2", "takes 2 positional arguments"),
 ])
 def test_needs_in_words(need, words):
     assert in_words(need) == words

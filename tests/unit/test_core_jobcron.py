@@ -36,7 +36,7 @@ def test_a_cron_says_more_and_several_may_stand_there():
 
 @pytest.mark.parametrize(("cron", "error", "says"), [
     ("0 9 * *", InvalidSchedule, "needs five"), (["@daily", "@daily"], InvalidSchedule, "twice"),
-    (9, InvalidArgument, "a cron line"), ([], InvalidSchedule, "no cron line"),
+    (9, InvalidArgument, "a cron expression"), ([], InvalidSchedule, "no cron expression"),
     ("*/90 * * * *", InvalidSchedule, "would fire once each hour"),
 ])
 def test_what_is_no_line_is_refused_where_it_stands(cron: Any, error: type, says: str):

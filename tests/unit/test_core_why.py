@@ -102,7 +102,7 @@ NEW_KEY = mark(b"new!")
     ("no_key", NEW_KEY, (digest("app.work"), UNSEALED, mark(b"old!")), "CALLBOARD_PAYLOAD_KEY"),
     ("unknown_job", NEW_KEY, (NEW_KEY,), "knows job app.work"),
     ("not_sealed", UNSEALED, (digest("app.work"), NEW_KEY), "end with ,plain"),
-    ("known_elsewhere", NEW_KEY, (digest("app.work"), NEW_KEY), "has not the payload key for job app.work; n1 does"),
+    ("known_elsewhere", NEW_KEY, (digest("app.work"), NEW_KEY), "lacks the payload key for job app.work; n1 does"),
 ])
 def test_a_job_that_a_node_could_not_open_says_who_can(code, needs, known, words):
     job = SHELVED._replace(due_ms=0, line=shelf_line("q", "app.work", needs))

@@ -176,7 +176,7 @@ def test_a_taker_needs_no_definition_of_the_giver():
     one, when = of(DAY, Day, "elsewhere"), of(DAY.day, date, "elsewhere")
     assert as_taken([one, when], tuple[Day, date]) == (DAY, DAY.day)
     assert as_taken({"all": [one]}, dict[str, list[Day]]) == {"all": [DAY]}
-    with pytest.raises(CodecError, match="what its taker is annotated with, int"):
+    with pytest.raises(CodecError, match="what the receiving parameter is annotated with, int"):
         as_taken(one, int)
 
 

@@ -36,7 +36,7 @@ def key(book_id: int): ...
 class Arguments(SimpleTestCase):
     def test_a_job_of_rows_is_refused_where_it_is_defined(self):
         for function in (row, perhaps, rows):
-            with self.assertRaisesMessage(InvalidJob, "rows of Django's models are no plain data"):
+            with self.assertRaisesMessage(InvalidJob, "rows of Django's models are not plain data"):
                 registry.add_function(function, None, None, {})
         with self.assertRaisesMessage(InvalidJob, "can't take book as Book"):
             type("Print", (callboard.Job,), {"__annotations__": {"book": Book}, "__module__": __name__,
