@@ -1,4 +1,4 @@
-"""The examples in the docstrings of the client API run as they are written.
+"""The examples in the docstrings of the public API run as they are written.
 
 Each may use `callboard`, `queue` (an empty default queue), `client`, and the three jobs below.
 """
@@ -15,10 +15,12 @@ import pytest
 
 import callboard
 from callboard import testing
+from callboard.core.definitions.hooks import Hooks, hooks
 from callboard.core.registry import Registry, registry
 
 MODULES = ("client", "connections", "distributed.cluster", "failed", "healthcheck", "jobs", "queue", "scheduler",
-           "testing.assertions", "testing.clock", "testing.queues", "workflows")
+           "testing.assertions", "testing.clock", "testing.queues", "workflows",
+           "core.context", "core.definitions.hooks", "core.definitions.options", "core.job")
 EXAMPLES = {found.name: found for module in MODULES
             for found in doctest.DocTestFinder().find(import_module(f"callboard.{module}"), globs={}) if found.examples}
 
@@ -39,6 +41,8 @@ def total(numbers: list[int]) -> int:
 def names(monkeypatch):
     for field, empty in vars(Registry()).items():  # other tests have jobs of these names
         monkeypatch.setattr(registry, field, empty)
+    for field, empty in vars(Hooks()).items():
+        monkeypatch.setattr(hooks, field, empty)
     monkeypatch.setattr("builtins._", None, raising=False)  # showing a value sets it
     jobs = {function.__name__: callboard.job(function) for function in (send_receipt, square, total)}
     with testing.as_default(testing.memory_queue()) as queue, callboard.Client() as client:
@@ -55,5 +59,7 @@ def test_an_example_prints_what_it_shows(name, names, capsys):
 
 
 def test_the_names_in_daily_use_have_an_example():
-    daily = {"job", "connect", "bind", "push", "later", "Client", "Scheduler", "Workflow", "chain", "group", "chord"}
+    daily = {"job", "connect", "bind", "push", "later", "Client", "Scheduler", "Workflow", "chain", "group", "chord",
+             "Job", "current_job", "step", "sleep", "receive", "run", "emit", "progress", "Unique", "around_job",
+             "around_push", "on_node_start", "on_child_start", "on_child_stop"}
     assert daily <= {name.rpartition(".")[2] for name in EXAMPLES}
