@@ -218,12 +218,14 @@ def place_of(traceback: str) -> str:
     if not frames:
         return ""
     path, function = frames[-1]
-    return f"{path.rpartition('/')[2]}, {function[:_TEXT_MAX]}"
+    file = path.replace("\\", "/").rpartition("/")[2]
+    return f"{file}, {function[:_TEXT_MAX]}"
 
 
 def is_own(path: str) -> bool:
     """Return True if a traceback's file belongs to the app rather than a library, Python or callboard."""
-    return not _OTHERS.search(path)
+    # On Windows the standard library is in `Lib`, in a folder of any name.
+    return "\\Lib\\" not in path and not _OTHERS.search(path.replace("\\", "/"))
 
 
 def own_lines(traceback: str) -> list[tuple[str, bool]]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from callboard.core.error_record import encode_error
 from callboard.core.monitoring.causes import (
     CAUSES_MAX,
@@ -40,6 +42,18 @@ def test_the_cause_is_the_innermost_place_of_the_app_s_own_code():
     assert cause_of("shop.send", error) == Cause("shop.send", "ConnectionRefusedError", "mail.py, send", in_code=True)
     assert [line.strip() for line, own in own_lines(TRACEBACK) if own] == [
         'File "/srv/shop/mail.py", line 74, in send', "smtp(to)"]
+
+
+@pytest.mark.parametrize("other", [
+    r"C:\shop\.venv\Lib\site-packages\httpx\_client.py", r"C:\Program Files\Python312\Lib\smtplib.py",
+    r"C:\uv\cpython-3.12.4-windows-x86_64-none\Lib\http\client.py", r"C:\miniconda3\envs\shop\Lib\smtplib.py",
+    r"C:\src\callboard\core\context.py"])
+@pytest.mark.parametrize("own", [r"C:\shop\mail.py", r"C:\shop\lib\mail.py", "/srv/shop/Lib/mail.py"])
+def test_windows_paths_of_libraries_are_not_the_app_s_own(own, other):
+    traceback = f'  File "{own}", line 74, in send\n  File "{other}", line 255, in connect\n'
+    assert [is_own for _, is_own in own_lines(traceback)] == [True, False]
+    assert cause_of("shop.send", ErrorRecord("OSError", "", traceback)) == Cause(
+        "shop.send", "OSError", "mail.py, send", in_code=True)
 
 
 def test_without_a_traceback_it_is_the_message_without_its_numbers():
