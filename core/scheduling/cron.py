@@ -157,8 +157,8 @@ def _rolled_out(field: str, first: int, count: int, names: tuple[str, ...]) -> s
     for at, part in enumerate(parts):
         found = _RANGE.fullmatch(part)
         low, high = (number(found[1]), number(found[2])) if found else (0, 0)
-        if found and found[3] != "0" and first <= high < low < first + count:
-            every = range(low, high + count + 1, int(found[3] or 1))
+        if found and (step := int(found[3] or 1)) and first <= high < low < first + count:
+            every = range(low, high + count + 1, step)
             parts[at] = ",".join(str((value - first) % count + first) for value in every)
     return ",".join(parts) if parts != field.upper().split(",") else field
 

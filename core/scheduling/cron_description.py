@@ -37,18 +37,28 @@ def in_words(line: str) -> str:
 
 def _times(minute: str, hour: str) -> str:
     """Describe the time fields: `*/20 *` is "Every 20 minutes", `30 2` is "At 02:30". Empty if too complex."""
-    if hour == "*":
-        if minute == "*":
-            return "Every minute"
-        if minute.startswith("*/"):
-            return f"Every {minute[2:]} minutes"
-        return f"Each hour at :{int(minute):02}" if minute.isdecimal() else ""
-    if hour.startswith("*/") and minute.isdecimal():
-        return f"Every {hour[2:]} hours" + (f" at :{int(minute):02}" if int(minute) else "")
-    minutes, hours = _numbers(minute), _numbers(hour)
+    minutes, hours = _expanded(minute, 60), _expanded(hour, 24)
+    # A step restarts each hour or day, so it is a regular interval only if it divides that.
+    if _step(hour) == 1:
+        if (step := _step(minute)) and 60 % step == 0:
+            return "Every minute" if step == 1 else f"Every {step} minutes"
+        return f"Each hour at {_joined([f':{one:02}' for one in minutes])}" if 0 < len(minutes) <= _TIMES_MAX else ""
+    if (step := _step(hour)) and 24 % step == 0 and minute.isdecimal():
+        return f"Every {step} hours" + (f" at :{int(minute):02}" if int(minute) else "")
     if not minutes or not hours or len(minutes) * len(hours) > _TIMES_MAX:
         return ""
     return f"At {_joined([f'{one:02}:{other:02}' for one, other in product(hours, minutes)])}"
+
+
+def _step(field: str) -> int:
+    """Return N for `*/N`, 1 for `*`, and 0 for anything else."""
+    return int(field[2:]) if field.startswith("*/") and field[2:].isdecimal() else int(field == "*")
+
+
+def _expanded(field: str, size: int) -> list[int]:
+    """Return the minutes or hours that a list of numbers and `*/N` matches. Empty for anything else."""
+    parts = [range(0, size, step) if (step := _step(part)) else _numbers(part) for part in field.split(",")]
+    return sorted({value for part in parts for value in part}) if all(parts) else []
 
 
 def _numbers(field: str) -> list[int]:

@@ -28,6 +28,12 @@ def test_a_line_is_in_utc_and_fires_a_minute_late_at_most():
     assert entries("cron_versioned", "@daily", "2")[0].name == "cron_versioned@daily", "a newer version replaces it"
 
 
+@pytest.mark.parametrize("line", ["0 22-2/0 * * *", "0 22-2/00 * * *", "0 0 * NOV-FEB/00 *", "0 0 * * FRI-MON/00"])
+def test_a_wrapping_range_with_a_zero_step_is_invalid(line):
+    with pytest.raises(InvalidSchedule, match="can't be read"):
+        Cron(line)
+
+
 def test_a_cron_says_more_and_several_may_stand_there():
     several = ["@hourly", Cron("0 9 * * *", timezone="Asia/Tokyo", missed="once", window=timedelta(hours=1))]
     assert [entry[1:] for entry in entries("cron_several", several)] == [
