@@ -35,6 +35,7 @@ class ServerClock:
             "FAKETIME_TIMESTAMP_FILE": str(server.folder / "clock"),
             "FAKETIME_CACHE_DURATION": str(_LOOK_S),
             "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+            "FAKETIME_FORCE_MONOTONIC_FIX": "0",  # with it, timed waits return at once, and MySQL's threads spin
         })
 
     def set(self, offset_s: int) -> None:
