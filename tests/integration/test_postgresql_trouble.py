@@ -20,8 +20,8 @@ from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql import SqlStoreOptions, open_postgresql, pool
 from callboard.backends.store.sql.dialect import Fence
 from callboard.backends.store.sql.postgresql import vacuum_check
-from callboard.backends.store.sql.postgresql.connection import PostgresqlConnection
 from callboard.backends.store.sql.postgresql.errors import translate
+from callboard.backends.store.sql.postgresql.pipeline import Pipeline
 from callboard.core.errors import (
     InvalidArgument,
     PushOutcomeUnknown,
@@ -246,15 +246,13 @@ def test_nor_does_one_that_stands_still_between_two_statements_on_their_way(url,
     epoch, session = lead(store), node(store)
     store.push([job("a")])
     entered, go_on, failed = threading.Event(), threading.Event(), []
-    sent, begun = PostgresqlConnection._send, []
+    enqueue = Pipeline._enqueue
 
-    def stand_still(self, calls):
-        cursors = sent(self, calls)
-        begun.append(calls)
-        if len(begun) == (1 if place == "as it begins" else 2):
+    def stand_still(self, request, commands):
+        enqueue(self, request, commands)
+        if len(commands) >= 3 if place == "as it begins" else request.signature[0] == "COMMIT":
             entered.set()
             go_on.wait(WAIT_S)
-        return cursors
 
     def assign():
         try:
@@ -262,7 +260,7 @@ def test_nor_does_one_that_stands_still_between_two_statements_on_their_way(url,
         except (StaleEpoch, StoreUnavailable) as error:
             failed.append(error)
 
-    monkeypatch.setattr(PostgresqlConnection, "_send", stand_still)
+    monkeypatch.setattr(Pipeline, "_enqueue", stand_still)
     thread = threading.Thread(target=assign)
     thread.start()
     assert entered.wait(WAIT_S)

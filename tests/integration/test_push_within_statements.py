@@ -20,6 +20,7 @@ from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql import SqlStoreOptions, open_mariadb, open_postgresql, open_sqlite
 from callboard.backends.store.sql.mariadb.caller_transaction import CallerConnection
 from callboard.backends.store.sql.postgresql.connection import PostgresqlConnection
+from callboard.backends.store.sql.postgresql.pipeline import Pipeline
 from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, SchemaTooNew, StoreUnavailable
 from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
@@ -59,7 +60,7 @@ def caller(url, store):
 
 @pytest.fixture
 def sent(monkeypatch):
-    """The first words of the statements that go through psycopg's cursors."""
+    """The first words of the statements that go through psycopg's cursors or our pipeline."""
     found, execute = [], psycopg.Cursor.execute
 
     def note(self, query, *more, **named):
@@ -67,6 +68,9 @@ def sent(monkeypatch):
         return execute(self, query, *more, **named)
 
     monkeypatch.setattr(psycopg.Cursor, "execute", note)
+    encode = Pipeline.encode
+    monkeypatch.setattr(Pipeline, "encode",
+                        lambda self, calls: found.extend(text.split()[0] for text, _ in calls) or encode(self, calls))
     return found
 
 

@@ -59,7 +59,6 @@ def settle(raw: psycopg.Connection[Any], address: PostgresqlAddress, settings: M
     if not address.shares_sessions:
         raw.execute(ours(_set(settings, for_transaction=False)), prepare=False)
         return ""
-    raw.prepare_threshold = None  # prepared statements also belong to the session
     return _set({name: value for name, value in settings.items() if not name.startswith("tcp_")}, for_transaction=True)
 
 
