@@ -108,7 +108,7 @@ class AgentRun:
 
     @property
     def is_current(self) -> bool:
-        """Whether the caller belongs to this run, and is not within one of its steps."""
+        """True if the caller belongs to this run, and is not within one of its steps."""
         return active_run.get() is self and current_step.get() is self._outer
 
     def refuse(self, why: str) -> NoReturn:

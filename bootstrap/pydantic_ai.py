@@ -79,12 +79,12 @@ class CallboardDurability(durable.BaseDurabilityCapability[Any]):
 
     @property
     def in_durable_context(self) -> bool:
-        """Whether a job runs here."""
+        """True if a job runs here."""
         return job_here() is not None
 
     @property
     def has_wrap_run_event_stream(self) -> bool:
-        """Whether the model has to stream."""
+        """True if the model has to stream."""
         return self._handler is not None or (self._options.stream and self.in_durable_context)
 
     def get_durable_operation_backend(self) -> durable.DurableOperationBackend[Any]:

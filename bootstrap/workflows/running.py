@@ -172,7 +172,7 @@ class RunningWorkflow:
         except Conflict:
             return False
         if not added:
-            raise StaleToken(f"job {self._context.job_id} runs elsewhere by now: step {steps[0].name!r} is not added")
+            raise StaleToken(f"job {self._context.job_id} has been reassigned: step {steps[0].name!r} is not added")
         self._unheard += steps
         return True
 

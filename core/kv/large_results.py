@@ -172,7 +172,7 @@ def _put_kept(name: str, kept: Kept) -> Put:
 def _write(store: KvStore, run: tuple[str, Token], kept: Kept, writes: Sequence[Put | Drop]) -> None:
     change = Change(writes, run=run, owner="" if kept.owner == run[0] else kept.owner)
     if not store.note([change], durable=True).done[0]:
-        raise StaleToken(f"job {run[0]} runs elsewhere by now, or its workflow is gone: what it returned is not kept")
+        raise StaleToken(f"job {run[0]} has been reassigned, or its workflow is gone: what it returned is not kept")
 
 
 def _parts(size_bytes: int) -> int:

@@ -85,7 +85,7 @@ def save(store: KvStore, run: tuple[str, Token], loaded: Loaded, data: bytes, re
         if now.data != loaded.data:
             raise Conflict(f"the state of {loaded.key!r} was changed while job {run[0]} ran", run[0])
         if now.version == loaded.version:
-            raise StaleToken(f"job {run[0]} runs elsewhere by now: its state is not saved")
+            raise StaleToken(f"job {run[0]} has been reassigned: its state is not saved")
         loaded = now  # it was re-encrypted
 
 

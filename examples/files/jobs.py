@@ -1,4 +1,4 @@
-"""Thumbnails as jobs: one for each picture; what is no picture fails for good."""
+"""Thumbnails as jobs: one for each picture; what is no picture fails permanently."""
 
 from __future__ import annotations
 

@@ -146,7 +146,7 @@ def watch(queue: callboard.Queue, worker: callboard.Worker, total: int) -> None:
 
 
 def ended(queue: callboard.Queue) -> int:
-    """Jobs that completed or failed for good."""
+    """Jobs that completed or failed permanently."""
     stats = queue.stats()
     return stats.completed_jobs + stats.failed_jobs
 

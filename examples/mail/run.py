@@ -1,4 +1,4 @@
-"""Send mails by jobs: while the mail server is down they are tried again, and a refused address fails for good."""
+"""Send mails by jobs: they are retried while the mail server is down, and a refused address fails permanently."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Mailbox:
 
     async def handle_RCPT(self, _server: SMTP, _session: Session, envelope: Envelope, address: str,  # noqa: N802 - aiosmtpd's name and arguments
                           _options: list[str]) -> str:
-        """Refuse one domain for good, and another one at its first try."""
+        """Refuse one domain permanently, and another one at its first try."""
         if address.endswith("@refused.example"):
             return "550 5.1.1 no such user"
         if address.endswith("@greylisted.example") and address not in self._seen:

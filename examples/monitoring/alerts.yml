@@ -84,7 +84,7 @@ groups:
         expr: floor(sum by (queue, name) (callboard:bad_ends_10m{outcome="failed"})) > 10
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanize }} jobs {{ $labels.name }} failed for good within 10 minutes."
+          summary: "{{ $value | humanize }} jobs {{ $labels.name }} failed permanently within 10 minutes."
           remedy: "callboard failed"
       # Jobs that shared a process that died. One that dies alone in its process has used an attempt, as by any error.
       - alert: CallboardJobsLost

@@ -282,7 +282,7 @@ def test_prometheus_reads_two_nodes_and_every_rule_and_panel_finds_its_numbers(p
                 return {one["labels"]["alertname"]: one for one in prometheus.ask("alerts")["alerts"]}
 
             eventually(lambda: set(alerts()) == {"CallboardNoNodeServes", "CallboardJobsFail"}, 30.0, "two alerts")
-            assert " jobs boom failed for good" in alerts()["CallboardJobsFail"]["annotations"]["summary"]
+            assert " jobs boom failed permanently" in alerts()["CallboardJobsFail"]["annotations"]["summary"]
             assert {rule["health"] for rule in prometheus.ask("rules")["groups"][0]["rules"]} == {"ok"}
             assert set(re.findall(r"callboard_\w+", rules.read_text())) <= set(prometheus.ask("label/__name__/values"))
             (failed,) = prometheus.query(
