@@ -101,6 +101,7 @@ class Admission:
         """Jobs whose entries need no read when they end: they count for no rate, and take over no limit key."""
         self._of_queue: dict[str, set[str]] = {}  # the admitted jobs
         self._windows: defaultdict[str, Window] = defaultdict(Window)  # by queue
+        self._ready: Mapping[str, int] = {}  # by queue, at the last survey
         self._rests: dict[str, None] = {}  # the wait lists of inactive queues
         self._queue_shares: dict[str, FairShares] = {}
         self._key_shares: dict[str, FairShares] = {}
@@ -246,6 +247,7 @@ class Admission:
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """Plan with `decide`, but route newly admitted successors to the pools that hold their keys."""
         let_in, self._unplanned = self._unplanned, []
+        self._ready = survey.ready
         for queue, window in self._windows.items():
             window.backlog = survey.ready.get(queue, 0) - len(window.jobs)
         if self.serial.ids:
@@ -519,6 +521,8 @@ class Admission:
                 for turn in shares.turns(self._lines, self._window_room(queue, now_ms)).items()]
 
     def _window_room(self, queue: str, now_ms: int) -> int:
+        if queue not in self._windows:
+            self._windows[queue].backlog = self._ready.get(queue, 0)
         return self._windows[queue].room(self._slots_of(queue), now_ms)
 
     def _slots_of(self, queue: str) -> int:

@@ -416,6 +416,21 @@ def test_tenants_and_a_backlog_of_later_jobs_share_the_queue(rig: Rig, leader: L
     assert ran == "t" * 12 + "p" * 10 + "t" * 4
 
 
+def test_the_first_tenant_of_a_queue_with_a_backlog_keeps_its_turn_when_the_leader_is_late(rig: Rig, leader: Leader):
+    session, ran = rig.node(capacity=1), []
+    leader.settle()
+    rig.push("earlier")
+    leader.gating.plan(rig.store.survey(rig.epoch, 100), lambda _: Plan())
+    for jobs in (limited("tenant", keys=(), tenant="acme"), [job("later")], []):
+        rig.clock.advance(0.01)
+        rig.store.push(jobs)
+    leader.settle()
+    for _ in range(3):
+        ran.append(rig.run_one(session))
+        rig.succeed(session, ran[-1])
+    assert [one.id for one in ran] == ["earlier", "tenant", "later"]
+
+
 def test_an_end_costs_the_leader_three_requests(rig: Rig, leader: Leader, monkeypatch: pytest.MonkeyPatch):
     session, asked = rig.node(), []
     rig.store.push(limited(*"abc"))
