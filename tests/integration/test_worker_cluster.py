@@ -15,6 +15,11 @@ def served_here() -> None:
     """A job, so that there is something to serve."""
 
 
+@callboard.job(serial="only")
+def served_in_turn(*, with_state: bool) -> object:
+    return callboard.current_job().state if with_state else "ran"
+
+
 def by_variable(address, _folder, monkeypatch):
     monkeypatch.setenv("CALLBOARD_CLUSTER", address)
     return {}
@@ -72,3 +77,10 @@ def test_a_memory_store_is_its_own_cluster(make, monkeypatch):
 def test_a_worker_and_a_distributed_queue_check_the_address(store):
     with pytest.raises(callboard.UnknownOption, match="no cluster address"):
         worker(store, cluster="etdc://localhost")
+
+
+def test_a_serial_job_runs_on_a_node_with_the_memory_store_unless_it_uses_state():
+    with callboard.connect("memory://turns") as queue, worker("memory://turns"):
+        assert queue.result(queue.push(served_in_turn.bind(with_state=False), max_attempts=1), timeout=WAIT_S) == "ran"
+        with pytest.raises(callboard.JobFailed, match="memory"):
+            queue.result(queue.push(served_in_turn.bind(with_state=True), max_attempts=1), timeout=WAIT_S)

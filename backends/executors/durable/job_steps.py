@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from callboard.backends.executors.durable.run_state import RunState
 from callboard.backends.executors.durable.step_memory import store_of_jobs
 from callboard.backends.executors.ports import providers
-from callboard.core.errors import PermanentError, QueueError, TimeLimitExceeded
+from callboard.core.errors import InvalidArgument, PermanentError, QueueError, TimeLimitExceeded
 from callboard.core.execution import memory
 from callboard.core.execution.error_groups import only_sleeps
 from callboard.core.execution.result import decode_result
@@ -197,6 +197,14 @@ class JobSteps(RunState):
                         '@callboard.job(serial="account:{account}")')
         self.entity = self.entity or EntityState(self.memory, self.context.serial)
         return self.entity
+
+    def saved_result(self) -> bytes | None:
+        """Load the state, and return the result that an earlier run of this job saved with it."""
+        try:
+            store_of_jobs()
+        except InvalidArgument:  # the node has the memory store, so nothing was saved; `job.state` raises this
+            return None
+        return self.load_state().saved_result
 
     def state(self) -> dict[str, Any]:
         """See `Steps`."""
