@@ -100,7 +100,7 @@ def pushed(queue: Queue, job: JobLike | None = None, /, **args: Any) -> list[Pus
         queue: A queue from `memory_queue` or `inline`. With `queue.named(...)`, only that queue's jobs count.
         job: The class, function or registered name to match; by default, all jobs. An instance or `function.bind(...)`
             also matches its arguments.
-        **args: Arguments that `job` must have. Others may have any value. Ignored without `job`.
+        **args: Arguments that the jobs must have. Others may have any value.
 
     Returns:
         The matching jobs, in the order in which they were pushed.
@@ -109,7 +109,9 @@ def pushed(queue: Queue, job: JobLike | None = None, /, **args: Any) -> list[Pus
         UnknownJob: No job is registered under the name.
         InvalidArgument: `job` is not a job or takes no such argument, or `queue` is not a test queue.
     """
-    return _matching(_all(queue), None if job is None else _wanted(job, args))
+    if job is None:
+        return [one for one in _all(queue) if args.items() <= one.arguments.items()]
+    return _matching(_all(queue), _wanted(job, args))
 
 
 def assert_pushed(queue: Queue, job: JobLike, /, count: int | None = None, **args: Any) -> list[PushedJob]:
@@ -222,8 +224,8 @@ def _pushed(job: NewJob) -> PushedJob:
                      serial_key(job.gate))
 
 
-def _matching(everything: list[PushedJob], wanted: _Wanted | None) -> list[PushedJob]:
-    return everything if wanted is None else [job for job in everything if wanted.fits(job)]
+def _matching(everything: list[PushedJob], wanted: _Wanted) -> list[PushedJob]:
+    return [job for job in everything if wanted.fits(job)]
 
 
 def _with_defaults(definition: JobDefinition, arguments: Mapping[str, Any]) -> dict[str, Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 import socket
 import time
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection
     from ipaddress import IPv4Address, IPv4Network, IPv6Network
 
+_LOG: Final = logging.getLogger("callboard.web")
 _NAME: Final = re.compile(r"(?=.*[A-Za-z])[A-Za-z0-9_]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9_.])?")
 _NAMES_S: Final = 10.0
 """The time that resolved names are cached: restarted containers get new addresses."""
@@ -44,16 +46,14 @@ class Proxies:
         address = _address(peer)
         return address is not None and any(str(address) in self._addresses(name) for name in self._names)
 
-    def lost(self) -> list[str]:
-        """Return the names whose last lookup failed."""
-        return [name for name, (_, addresses) in self._found.items() if not addresses]
-
     def _addresses(self, name: str) -> frozenset[str]:
         until_s, addresses = self._found.get(name, (0.0, frozenset[str]()))
         if until_s < time.monotonic():
             try:
                 found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
-            except OSError:  # an unresolved name matches no peer
+            except OSError as error:
+                if addresses or name not in self._found:  # once, until it resolves again
+                    _LOG.warning("the proxy %r can't be resolved, so its headers are ignored: %s", name, error)
                 found = []
             addresses = frozenset(str(_address(str(one[4][0]))) for one in found)
             self._found[name] = time.monotonic() + _NAMES_S, addresses

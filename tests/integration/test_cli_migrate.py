@@ -122,7 +122,7 @@ def test_what_was_left_out_is_said_in_words_and_as_json(place):
         asked(f"sqlite:///{place.folder}/{name}.db", "INSERT INTO callboard_desired VALUES ('q', 'far', -1, 99)")
         asked(f"sqlite:///{place.folder}/{name}.db", "UPDATE callboard_jobs SET unique_until = 9 WHERE id = 'ready'")
     said = place.ok("migrate", "--store=sqlite:///words.db")
-    assert "unreadable, and left out: orders for slots: 'q on far'" in said
+    assert "unreadable, and left out: slot overrides: 'q on far'" in said
     assert "damaged, and it will not run: job 'ready' (its options can't be read)" in said
     told = place.run("migrate", "--json", "--store=sqlite:///json.db").json
     assert (told["from_version"], told["carried"]["cron entries"], told["not_carried"]["members"],

@@ -39,7 +39,7 @@ def test_a_proxy_by_its_address(named, peer, one):
     assert not Proxies(named).by_name
 
 
-def test_a_proxy_by_its_name(monkeypatch):
+def test_a_proxy_by_its_name(monkeypatch, caplog):
     found = {"traefik": ["172.18.0.3", "172.18.0.4"], "proxy.internal": ["fd00::7"]}
 
     def look_up(name, *_, **__):
@@ -52,7 +52,7 @@ def test_a_proxy_by_its_name(monkeypatch):
     assert proxies.by_name
     assert [proxies.has_name(peer) for peer in ("172.18.0.4", "fd00::7", "172.18.0.5", "")] == [True, True, False,
                                                                                               False]
-    assert proxies.lost() == ["gone"]
+    assert [message.split(",")[0] for message in caplog.messages] == ["the proxy 'gone' can't be resolved"]
 
 
 @pytest.mark.parametrize("text", ["*", "10.0.0.300", "10.0.0.1:8080", "10.0.0.0/33", "http://proxy", "a b/c", "-x",

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from callboard.core.errors import Conflict
 
-from .entries import JOBS
+from .entries import DESIRED, JOBS, MINUTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -165,6 +165,12 @@ def _copy_jobs(store: OldStore, jobs: int, bar: Bar) -> None:
         done(jobs - shown)  # including unreadable jobs
 
 
+def label(text: str) -> str:
+    """Return a text that begins with a part's name, for display. Ledgers and JSON have the stored names."""
+    part, colon, rest = text.partition(":")
+    return {DESIRED: "slot overrides", MINUTES: "history entries"}.get(part, part) + colon + rest
+
+
 def counted(numbers: Mapping[str, int]) -> str:
     """Format the counts that are not 0."""
-    return ", ".join(f"{what}: {number:,}" for what, number in numbers.items() if number) or "nothing"
+    return ", ".join(f"{label(what)}: {number:,}" for what, number in numbers.items() if number) or "nothing"
