@@ -12,7 +12,7 @@ from pathlib import Path
 
 HERE = Path(__file__).parent
 RELEASES = FIRST, SECOND = ("bd7c242", "40637f4")
-"""By their commits: both call themselves 0.1.0."""
+"""By their commits: their version numbers do not identify them."""
 PLACES = {"bootstrap": "callboard", **{name: f"callboard/{name}" for name in ("core", "actors", "backends")}}
 """Where their folders lie once they are installed (setup.cfg)."""
 
