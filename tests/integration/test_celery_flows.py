@@ -107,7 +107,7 @@ def test_a_whole_is_revoked(queue):
 
 @pytest.mark.usefixtures("queue")
 def test_what_a_workflow_cant_keep_says_so():
-    with pytest.raises(TypeError, match="the body of a chord"):
+    with pytest.raises(TypeError, match="use a chord"):
         group(add(1, 1)).apply_async(link=add(1))
 
 

@@ -49,7 +49,7 @@ MISUSE = {
     "no seconds": (["node", "--app", "shop", "--timeout", "soon"], "--timeout must be a number, not 'soon'"),
     "attempts out of range": (["node", "--app", "shop", "--max-attempts", "0"], "--max-attempts must be a whole"),
     "log file not writable": (["node", "--app", "shop", "--log-file", "no/such/dir.log"], "can't be written"),
-    "unknown store": (["status", "--store", "sqlit:///x.db"], "no store address (did you mean 'sqlite'?)"),
+    "unknown store": (["status", "--store", "sqlit:///x.db"], "not a store address (did you mean 'sqlite'?)"),
     "cluster as a store": (["status", "--store", "zookeeper://localhost"], "keeps no jobs"),
     "store without a file": (["status", "--store", "sqlite://"], "names no file"),
     "memory store": (["status", "--store", "memory://"], "lives within one process"),

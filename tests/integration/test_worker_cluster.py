@@ -75,7 +75,7 @@ def test_a_memory_store_is_its_own_cluster(make, monkeypatch):
 
 
 def test_a_worker_and_a_distributed_queue_check_the_address(store):
-    with pytest.raises(callboard.UnknownOption, match="no cluster address"):
+    with pytest.raises(callboard.UnknownOption, match="not a cluster address"):
         worker(store, cluster="etdc://localhost")
 
 

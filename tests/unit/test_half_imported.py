@@ -10,8 +10,9 @@ import pytest
 PROGRAM = """
 import sys, threading
 from importlib.machinery import SourceFileLoader
-from callboard.backends.executors import jobthreads, loops, runstate
-from callboard.backends.executors.process_state import Surroundings
+from callboard.backends.executors import job_threads, loops
+from callboard.backends.executors.durable import run_state
+from callboard.backends.executors.process_state import ProcessState
 
 name = sys.argv[1]
 assert name not in sys.modules
@@ -29,17 +30,17 @@ around.settle()
 importing = threading.Thread(target=__import__, args=(name,), daemon=True)
 importing.start()
 begun.wait()
-assert not loops.forget_running() and not runstate.in_loop()
+assert not loops.forget_running() and not run_state.in_loop()
 loops.forget_closed()
 around.after_job()
-jobthreads._follow_pools()
-assert name not in around._watched | jobthreads._followed
+job_threads._follow_pools()
+assert name not in around._watched | job_threads._followed
 looked.set()
 importing.join()
 around.after_job()
-jobthreads._follow_pools()
+job_threads._follow_pools()
 name = name.removesuffix(".events")
-assert name in around._watched | jobthreads._followed, "it is seen to once it is whole"
+assert name in around._watched | job_threads._followed, "it is seen to once it is whole"
 """
 
 

@@ -55,7 +55,7 @@ def test_values_go_to_their_places():
     assert Statement("a = ? AND b = ?").filled((1, "x")) == "a = 1 AND b = 'x'"
     assert Statement("a = ?2 AND b = ?1 AND c = ?2").filled((1, 2)) == "a = 2 AND b = 1 AND c = 2"
     assert Statement("n = ?3").filled((1, 2, 3)) == "n = 3"
-    with pytest.raises(ValueError, match="1 values for 2 places"):
+    with pytest.raises(ValueError, match="1 values for 2 placeholders"):
         Statement("a = ? AND b = ?").filled((1,))
 
 
