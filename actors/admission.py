@@ -49,7 +49,7 @@ class AdmissionControl:
         """Start with no state loaded. `successors` is passed to `Admission`."""
         self._store = store
         self._successors = successors
-        self._gates: Admission | None = None
+        self._admission: Admission | None = None
         self._unanswered: Callable[[], AdmissionReceipt] | None = None
         self._doubtful: set[str] = set()
         """Jobs that hold keys but appear not to be running."""
@@ -64,23 +64,23 @@ class AdmissionControl:
         self.next_s: float | None = None
         """Seconds until a round is due even without changes, or None."""
         self._let_in = False
-        self._census = WaiterCounter(store)
+        self._counter = WaiterCounter(store)
 
     def begin(self) -> None:
         """Discard all state for a new term. The store rejects operations still in flight."""
-        self._gates = self._unanswered = None
+        self._admission = self._unanswered = None
         self._looked_ms = -math.inf
-        self._census = WaiterCounter(self._store)
+        self._counter = WaiterCounter(self._store)
 
     @property
     def rests(self) -> bool:
         """True if there are no jobs with keys or tenants."""
-        return self._gates is not None and self._gates.empty
+        return self._admission is not None and self._admission.empty
 
     def is_due(self, now_ms: int) -> bool:
         """Return whether a round is due even without changes."""
-        gates = self._gates
-        return gates is None or not gates.empty or gates.stops.any_over(now_ms) or self._census.is_due(now_ms)
+        gates = self._admission
+        return gates is None or not gates.empty or gates.stops.any_over(now_ms) or self._counter.is_due(now_ms)
 
     def has_let_in(self) -> bool:
         """Return whether jobs were admitted since the last call. Their keys are idle until they are assigned."""
@@ -89,7 +89,7 @@ class AdmissionControl:
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """See `Admission.plan`."""
-        return decide(survey) if self._gates is None else self._gates.plan(survey, decide)
+        return decide(survey) if self._admission is None else self._admission.plan(survey, decide)
 
     def advance(self, epoch: Epoch, news: Sequence[JobChange], *, more: bool = False,
                 read_ms: int | None = None) -> tuple[int, bool]:
@@ -126,22 +126,22 @@ class AdmissionControl:
         steps += self._stand_back(gates, steps, now_ms)
         self.gather_s = 0.0 if more else _gather_s(gates, steps)
         ready = self._carry_out(gates, epoch, news, steps)
-        if self._gates is not None and not more:
-            self._census.note(gates, epoch, now_ms)
+        if self._admission is not None and not more:
+            self._counter.note(gates, epoch, now_ms)
         next_ms = gates.next_ms(now_ms)
         self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
         if not more and not gates.inside and not gates.empty and any(_ended_waiting(one, rows) for one in news):
-            self._gates = None  # unread wait lists, such as a paused queue's, may be empty by now
+            self._admission = None  # unread wait lists, such as a paused queue's, may be empty by now
             return ready, True
         emptied = gates.lines < lines  # an empty list may have used up the turns of others
-        if self._gates is None or self._doubtful or self._delayed or self._unchecked or gates.serial.has_more:
+        if self._admission is None or self._doubtful or self._delayed or self._unchecked or gates.serial.has_more:
             return ready, True
         lined_up = any(step.line not in {LET_IN, GONE} for step in steps)
         return ready, lined_up or ((bool(steps) or emptied) and gates.has_room(now_ms))
 
     def _rows_of(self, news: Sequence[JobChange], read_ms: int | None) -> tuple[dict[str, LimitedRow], int]:
         """Return the rows of changed admitted jobs and of all successors, and the time. Most ends need no read."""
-        gates, known, ids = self._gates, dict[str, LimitedRow](), list[str]()
+        gates, known, ids = self._admission, dict[str, LimitedRow](), list[str]()
         for one in news:
             if gates is not None and one.state not in LIVE and (row := gates.plain.get(one.job_id.removeprefix(GATE))):
                 known[row.id] = row
@@ -167,14 +167,14 @@ class AdmissionControl:
 
     def _known(self, epoch: Epoch, now_ms: int, *, anew: bool) -> Admission:
         """Take the state, which `_carry_out` restores on success. `anew` reloads it after an admin command."""
-        gates, self._gates = self._gates, None  # after a failed round, the state is unknown
+        gates, self._admission = self._admission, None  # after a failed round, the state is unknown
         read = gates is None or anew
         if gates is None or anew:
             gates = Admission(self._store.gates(epoch), successors=self._successors)
-            self._census.goes_by(gates)
+            self._counter.goes_by(gates)
         if gates.stops.all and (read or gates.stops.any_over(now_ms)):
             tidy_stops(self._store)  # its changes arrive through the change feed
-        self._census.turn(gates, epoch, now_ms)
+        self._counter.turn(gates, epoch, now_ms)
         return gates
 
     def _carry_out(self, gates: Admission, epoch: Epoch, news: Sequence[JobChange],
@@ -186,11 +186,11 @@ class AdmissionControl:
                 self._store.advance_gates, epoch, gates.version, [one.n for one in news], steps, spent))
             ready = receipt.ready
             self._let_in |= ready > 0
-            self._census.count(steps, receipt.moved)
+            self._counter.count(steps, receipt.moved)
             if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
                 return ready
             gates.version = receipt.version
-        self._gates = gates
+        self._admission = gates
         return ready
 
     def _answered(self, act: Callable[[], AdmissionReceipt]) -> AdmissionReceipt:

@@ -15,7 +15,7 @@ from callboard.actors.start_marks import AGE_S, LOOK_S
 from callboard.core.errors import QueueError
 from callboard.core.execution.runs import EndKind
 from callboard.core.kv.admission import SUCCESSORS_TOPIC
-from callboard.core.kv.start_permits import give_leave_back, hand_over, take_leave, tell_started
+from callboard.core.kv.start_permits import hand_over, return_permit, take_permits, tell_started
 from callboard.core.kv.values import ABSENT
 from callboard.core.limits.handover import Handover, PoolKeys, PoolTurns
 from callboard.core.messages import StartsAnswered
@@ -104,7 +104,7 @@ class StartPermits:
             asked += self._keys.successors
         return [self._waiting[token].job for token in islice(asked, _PART)]
 
-    def _rung(self) -> None:
+    def _notified(self) -> None:
         """Handle a notification, on the listener thread. A pool without successors makes no store call."""
         self._reread_s = -math.inf
         if self._keys or self._busy:
@@ -115,7 +115,7 @@ class StartPermits:
         try:
             if started:
                 tell_started(self._store, started)
-            leave = take_leave(self._store, asked, overdue)
+            leave = take_permits(self._store, asked, overdue)
         except QueueError as error:
             self._answer(StartsAnswered(error=str(error)))
             return
@@ -148,7 +148,7 @@ class StartPermits:
             if token in self._waiting:
                 self._turns.add(self._waiting[token].job.held, key, follows, now_s)
         if self._keys and self._bell is None:  # most pools never have one
-            self._bell = self._store.listen(SUCCESSORS_TOPIC, self._rung)
+            self._bell = self._store.listen(SUCCESSORS_TOPIC, self._notified)
             self._reread_s = -math.inf
 
     def completed(self, runs: Iterable[Held]) -> list[AssignedRange]:
@@ -179,7 +179,7 @@ class StartPermits:
 
     def _give_back(self, job_id: str, version: int) -> None:
         with suppress(QueueError):  # the job is then readmitted, and sending its outcome logs the outage
-            give_leave_back(self._store, job_id, version)
+            return_permit(self._store, job_id, version)
 
     def withdraw(self, tokens: Iterable[Token] | None = None) -> list[AssignedRange]:
         """Remove and return the jobs among `tokens` (default: all) that still await a permit."""

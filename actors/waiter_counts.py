@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.kv.periods import put_keys
 from callboard.core.kv.values import Change
-from callboard.core.kv.waiter_counts import put_census
+from callboard.core.kv.waiter_counts import put_counts
 from callboard.core.limits.tenants import tenants_of
 from callboard.core.limits.wait_lists import about_of
-from callboard.core.limits.waiter_counts import Names, crowds_of
+from callboard.core.limits.waiter_counts import Names, waiter_groups
 from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.rollups import KeyUse
 from callboard.core.ports.board import WAITING_MAX
@@ -70,7 +70,7 @@ class WaiterCounter:
         lengths = gates.lengths
         if gates.keyed and sum(lengths.values()) < WAITING_MAX:  # `note` corrects larger counts
             lengths = self._store.lines([], lengths_of=FOR_GATE).lengths
-        waiting = {one.name: one.jobs for one in crowds_of(lengths, self._names)}
+        waiting = {one.name: one.jobs for one in waiter_groups(lengths, self._names)}
         if used := {name: KeyUse(began[name], waiting.get(name, 0)) for name in sorted({*began, *waiting})}:
             self._store.note([Change([put_keys(minute, used)])], epoch)
 
@@ -85,6 +85,6 @@ class WaiterCounter:
             self._recounted_ms = now_ms
             gates.recount(self._store.lines([], lengths_of=FOR_GATE).lengths)
         if gates.lengths != self._written or now_ms - self._written_ms >= _AGAIN_MS:
-            counted = crowds_of(gates.lengths, self._names), tenants_of(gates.lengths, self._names)
-            self._store.note([Change([put_census(*counted, now_ms)])], epoch)
+            counted = waiter_groups(gates.lengths, self._names), tenants_of(gates.lengths, self._names)
+            self._store.note([Change([put_counts(*counted, now_ms)])], epoch)
             self._written, self._written_ms = dict(gates.lengths), now_ms

@@ -173,34 +173,34 @@ class Flows:
         """Start with no state loaded."""
         self._parts = parts
         self._again: frozenset[str] = frozenset()
-        self._gating = AdmissionControl(parts.store)
+        self._admission = AdmissionControl(parts.store)
         self._gathers_until_s = 0.0
 
     def begin(self) -> None:
         """Reset for a new term."""
-        self._gating.begin()
+        self._admission.begin()
 
     def has_let_in(self) -> bool:
         """See `AdmissionControl.has_let_in`."""
-        return self._gating.has_let_in()
+        return self._admission.has_let_in()
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """See `AdmissionControl.plan`."""
-        return self._gating.plan(survey, decide)
+        return self._admission.plan(survey, decide)
 
     def advance(self, epoch: Epoch, limit: int) -> float:
         """Run one round, and return the seconds until the next. Store errors propagate."""
         if (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
             return max(left_s, GATHER_S)
         again, self._again = self._again, frozenset()
-        done = advance(self._parts.store, epoch, limit, again, self._gating)
+        done = advance(self._parts.store, epoch, limit, again, self._admission)
         self._again = done.again
-        self._gathers_until_s, self._gating.gather_s = self._parts.clock.boot_s() + self._gating.gather_s, 0.0
+        self._gathers_until_s, self._admission.gather_s = self._parts.clock.boot_s() + self._admission.gather_s, 0.0
         for flow, end in done.ended:
             if end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP):
                 state = "completed" if end is FlowEnd.CONCLUDE else "failed"
                 self._parts.emit(DISPATCHER, "dispatcher.workflow_ended", job=flow, state=state)
         for event, fields in done.logged:
             self._parts.emit(DISPATCHER, event, **fields)
-        next_s = min(one for one in (self._gating.next_s, done.next_s, LOOK_S) if one is not None)
+        next_s = min(one for one in (self._admission.next_s, done.next_s, LOOK_S) if one is not None)
         return 0.0 if done.goes_on else next_s

@@ -88,7 +88,7 @@ class Notifier(Listeners):
 
     def _begin(self) -> None:
         super()._begin()
-        self._rung: dict[str, None] = {}  # an ordered set
+        self._notified: dict[str, None] = {}  # an ordered set
         self._thread: threading.Thread | None = None
 
     def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
@@ -101,8 +101,8 @@ class Notifier(Listeners):
     def ring(self, topic: str) -> None:
         """Notify a topic's listeners. Never waits for a callback or raises."""
         with self._wake:
-            if topic in self._listeners and topic not in self._rung and not self._closed:
-                self._rung[topic] = None
+            if topic in self._listeners and topic not in self._notified and not self._closed:
+                self._notified[topic] = None
                 self._wake.notify()
 
     def close(self) -> None:
@@ -118,12 +118,12 @@ class Notifier(Listeners):
     def _run(self) -> None:
         while True:
             with self._wake:
-                while not self._rung and not self._closed:
+                while not self._notified and not self._closed:
                     self._wake.wait()
                 if self._closed:
                     return
-                topics = list(self._rung)
-                self._rung.clear()
+                topics = list(self._notified)
+                self._notified.clear()
             self.call(*topics)
 
 
@@ -132,10 +132,10 @@ class SubscriptionHandle:
 
     def __init__(self, bells: Listeners, topic: str, key: int) -> None:
         """Remember the listener to remove on `close`."""
-        self._bells = bells
+        self._notifier = bells
         self._topic = topic
         self._key = key
 
     def close(self) -> None:
         """Stop calling back. Harmless when repeated."""
-        self._bells.forget(self._topic, self._key)
+        self._notifier.forget(self._topic, self._key)

@@ -52,7 +52,7 @@ class SocketNotifier:
         """
         self._key = hashlib.sha256(subject.encode()).hexdigest()[:16]
         self._lock = threading.Lock()
-        self._ears: _Listener | None = None
+        self._listener: _Listener | None = None
         self._sender: socket.socket | None = None
         renew_in_children(self)
 
@@ -63,10 +63,10 @@ class SocketNotifier:
             StoreUnavailable: Raised when the user has no directory for sockets that is safe.
         """
         with self._lock:
-            if self._ears is None:
+            if self._listener is None:
                 _remove_dead_sockets()
-                self._ears = _Listener(self._key)
-            return self._ears.listen(topic, callback)
+                self._listener = _Listener(self._key)
+            return self._listener.listen(topic, callback)
 
     def ring(self, topic: str) -> None:
         """Notify a topic's listeners in this and other processes. Never blocks or raises."""
@@ -83,7 +83,7 @@ class SocketNotifier:
     def close(self) -> None:
         """End all subscriptions and the thread. Idempotent."""
         with self._lock:
-            ears, self._ears = self._ears, None
+            ears, self._listener = self._listener, None
             sender, self._sender = self._sender, None
         if ears is not None:
             ears.close()
@@ -93,9 +93,9 @@ class SocketNotifier:
     def after_fork(self) -> None:
         """Close inherited sockets in a forked child. Their files belong to the parent, and stay."""
         self._lock = threading.Lock()
-        if self._ears is not None:
-            self._ears.let_go()
-            self._ears = None
+        if self._listener is not None:
+            self._listener.let_go()
+            self._listener = None
         if self._sender is not None:
             self._sender.close()
             self._sender = None
@@ -121,11 +121,11 @@ class SocketSubscription:
         """Remember the listener to unsubscribe from on `close`."""
         self.topic = topic
         self.callback = callback
-        self._ears = ears
+        self._listener = ears
 
     def close(self) -> None:
         """Stop calling back. Harmless when repeated."""
-        self._ears.drop(self)
+        self._listener.drop(self)
 
 
 class _Listener:
@@ -135,7 +135,7 @@ class _Listener:
         self._key = key
         self._lock = threading.Lock()
         self._sockets: dict[str, tuple[socket.socket, Path, SocketEndpoint | None]] = {}
-        self._bells: dict[str, tuple[SocketSubscription, ...]] = {}
+        self._subscriptions: dict[str, tuple[SocketSubscription, ...]] = {}
         self._retired: list[socket.socket] = []
         self._selector = selectors.DefaultSelector()
         # The Windows selector snapshots its sockets before each wait: it misses a new one, and fails on a closed one.
@@ -151,20 +151,20 @@ class _Listener:
         with self._lock:
             if topic not in self._sockets:
                 self._open(topic)
-            self._bells[topic] = (*self._bells.get(topic, ()), bell)
+            self._subscriptions[topic] = (*self._subscriptions.get(topic, ()), bell)
         return bell
 
     def drop(self, bell: SocketSubscription) -> None:
         with self._lock:
-            left = tuple(other for other in self._bells.get(bell.topic, ()) if other is not bell)
+            left = tuple(other for other in self._subscriptions.get(bell.topic, ()) if other is not bell)
             if left:
-                self._bells[bell.topic] = left
-            elif self._bells.pop(bell.topic, None) is not None:
+                self._subscriptions[bell.topic] = left
+            elif self._subscriptions.pop(bell.topic, None) is not None:
                 self._shut(bell.topic)
 
     def close(self) -> None:
         with self._lock:
-            self._bells.clear()
+            self._subscriptions.clear()
             for topic in list(self._sockets):
                 self._shut(topic)
         with suppress(OSError):
@@ -178,7 +178,7 @@ class _Listener:
         for listener, _, _ in self._sockets.values():
             listener.close()
         self._sockets.clear()
-        self._bells.clear()
+        self._subscriptions.clear()
         self._end()
 
     def _open(self, topic: str) -> None:
@@ -265,7 +265,7 @@ class _Listener:
     def _hear(self, topic: str, *, missed: bool = False) -> None:
         with self._lock:
             heard = self._sockets.get(topic)
-            bells = self._bells.get(topic, ())
+            bells = self._subscriptions.get(topic, ())
             if heard is not None:
                 bells = bells if local_sockets.heard(heard[0], heard[2]) or missed else ()
         for bell in bells:

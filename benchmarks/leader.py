@@ -73,7 +73,7 @@ class Crowd:
         self.store = store
         self._server = Path(f"/proc/{server_pid}/schedstat")
         self.epoch = store.begin_term(TermClaim("leader", "bench", 1, "boot-leader"))
-        self._surveys = SessionCache(store)
+        self._session_cache = SessionCache(store)
         self._credits = Credits()
         self._pushed = 0
         self._pools: dict[SessionId, PoolReport] = {}
@@ -94,7 +94,7 @@ class Crowd:
     def round(self, most: int = CONFIG.assign_batch_max) -> Round:
         """One of the leader's, for so many jobs at most; then the nodes do what they were given."""
         before_s, at_s = self.server_s(), [time.perf_counter()]
-        survey = self._surveys.read(self.epoch, most, counters=False)
+        survey = self._session_cache.read(self.epoch, most, counters=False)
         at_s.append(time.perf_counter())
         decided, self._credits = plan(survey, self._credits, max_batch=most)
         at_s.append(time.perf_counter())

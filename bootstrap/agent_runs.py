@@ -81,7 +81,7 @@ class AgentRun:
     async def entered(self, agent: str, prompt: str, name: str | None) -> AsyncGenerator[AgentRun]:
         """Take the given name, or that of the stored run with this prompt, and be the active run."""
         if not self._steps.memory.is_read:
-            await self._steps.until_back_async(self._steps.memory.read)
+            await self._steps.with_retries_async(self._steps.memory.read)
         label = _short(("" if self._outer is None else f"{self._outer.name} ") + (name or agent))
         with self._steps.changed:  # threads may begin runs side by side
             self.name = label if name else self._numbered(label, digest_of(prompt).encode())

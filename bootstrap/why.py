@@ -28,7 +28,7 @@ from callboard.core.workflows.plan import Root
 from callboard.core.workflows.progress import plan_of
 from callboard.reads.backlogs import backlogs_s
 from callboard.reads.family import parent_id, remedy_of, with_progress
-from callboard.reads.histories import read_deeds
+from callboard.reads.histories import read_steps
 from callboard.reads.sleepers import sleeper_of, sleepers_in
 
 if TYPE_CHECKING:
@@ -73,7 +73,7 @@ def _asleep(store: JobStore, row: JobRecord) -> Sleeper | None:
         return None
     if any(each.what is WaitKind.TIME for each in one.waits):
         with suppress(CodecError):  # without the payload key, a step's pause is shown as a sleep
-            pausing = (did for did in read_deeds(store, row.id) if did.attempts and not did.done)
+            pausing = (did for did in read_steps(store, row.id) if did.attempts and not did.done)
             one = one._replace(attempts={did.name: did.attempts for did in pausing})
     children = [ChildView(each.box, each.name, "waiting") for each in one.waits
                 if each.what is WaitKind.JOB][:NAMED_MAX]

@@ -91,7 +91,7 @@ class Follower:
         self._hearing = threading.Lock()
         self._hears = False
         self._wake = threading.Condition()
-        self._rung = False
+        self._notified = False
         self._thread: threading.Thread | None = None
         self._subscribers: tuple[Following, ...] = ()
         self._watchers: tuple[Following, ...] = ()
@@ -116,7 +116,7 @@ class Follower:
     def ring(self) -> None:
         """Trigger a poll now."""
         with self._wake:
-            self._rung = True
+            self._notified = True
             self._wake.notify()
 
     def forget(self, following: Following) -> None:
@@ -144,7 +144,7 @@ class Follower:
                 self._seen = _NOTHING  # so that the next poll calls the new watcher
             else:
                 self._subscribers += (following,)
-            self._rung = True
+            self._notified = True
             self._wake.notify()
             if self._thread is None:
                 self._thread = started(self._run, self._name)
@@ -153,12 +153,12 @@ class Follower:
     def _run(self) -> None:
         while True:
             with self._wake:
-                self._rung = False
+                self._notified = False
                 if self._closed:
                     return
             wait_s = self._round()
             with self._wake:
-                if not self._rung and not self._closed:
+                if not self._notified and not self._closed:
                     self._wake.wait(wait_s)
 
     def _round(self) -> float:

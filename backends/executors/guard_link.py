@@ -39,7 +39,7 @@ class Guard:
         self._process = process
         self._channel = channel
         self._outputs = outputs
-        self._pump = pump
+        self._io_loop = pump
         self._clock = clock
         self._next_look: Timer | None = None
 
@@ -56,12 +56,12 @@ class Guard:
             if frames is None:
                 gone(self.close())
 
-        self._pump.watch(self._channel.sock.fileno(), heard)
-        self._pump.watch(self.link.pidfd, self._dead)
+        self._io_loop.watch(self._channel.sock.fileno(), heard)
+        self._io_loop.watch(self.link.pidfd, self._dead)
         self._look()
 
     def _dead(self) -> None:
-        self._pump.watch(self.link.pidfd, None)
+        self._io_loop.watch(self.link.pidfd, None)
         self._wake()
 
     def _look(self) -> None:
@@ -72,7 +72,7 @@ class Guard:
         except OSError:  # this kernel does not list children
             alone = False
         if alone:
-            self._next_look = self._pump.later(self._clock.boot_s() + _LOOK_S, self._look)
+            self._next_look = self._io_loop.later(self._clock.boot_s() + _LOOK_S, self._look)
         else:
             self._wake()
 
@@ -85,7 +85,7 @@ class Guard:
         if self._next_look is not None:
             self._next_look.cancel()
         if self._channel.sock.fileno() >= 0:
-            self._pump.watch(self._channel.sock.fileno(), None)
+            self._io_loop.watch(self._channel.sock.fileno(), None)
             self._channel.sock.close()
         self._process.kill()
         status = self._process.wait()

@@ -211,10 +211,10 @@ class Run:
         steps = steps_of_run(self.context)
         if self.definition.is_async:
             return self._call_serial_async(steps)
-        return self._call_unless_saved(steps.until_back(steps.saved_result))
+        return self._call_unless_saved(steps.with_retries(steps.saved_result))
 
     async def _call_serial_async(self, steps: JobSteps) -> Any:
-        returned = self._call_unless_saved(await steps.until_back_async(steps.saved_result))
+        returned = self._call_unless_saved(await steps.with_retries_async(steps.saved_result))
         return await returned if hasattr(returned, "__await__") else returned
 
     def _call_unless_saved(self, result: bytes | None) -> Any:

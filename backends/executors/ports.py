@@ -55,7 +55,7 @@ class Additions(Protocol):
         """Record an addition for later attempts."""
         ...
 
-    def until_back(self, ask: Callable[[], T]) -> T:
+    def with_retries(self, ask: Callable[[], T]) -> T:
         """Call the store, retrying while it is unavailable, up to the job's timeout."""
         ...
 

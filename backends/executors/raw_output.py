@@ -35,7 +35,7 @@ class RawOutput:
     ) -> None:
         """Take over the pipe's reading end; `tell` gets lines and the number of dropped ones."""
         self._fd = fd
-        self._pump = pump
+        self._io_loop = pump
         self._clock = clock
         self._limit = OutputLimit[bytes](lines_per_s)
         self._lock = threading.Lock()  # ThreadedOutput reads in its own thread, and its timer runs in the I/O thread
@@ -53,7 +53,7 @@ class RawOutput:
         """Start reading. Runs in the I/O thread."""
         self._timer = None
         if self._fd >= 0:
-            self._pump.watch(self._fd, self.read)
+            self._io_loop.watch(self._fd, self.read)
 
     def read(self) -> None:
         """Read what is there, up to 1 MiB."""
@@ -67,11 +67,11 @@ class RawOutput:
             except OSError:
                 data = b""
             if not data:
-                self._pump.watch(self._fd, None)
+                self._io_loop.watch(self._fd, None)
                 return
             self._take(data)
-        self._pump.watch(self._fd, None)
-        self._timer = self._pump.later(self._clock.boot_s() + _REST_S, self.start)
+        self._io_loop.watch(self._fd, None)
+        self._timer = self._io_loop.later(self._clock.boot_s() + _REST_S, self.start)
 
     def close(self) -> None:
         """Read and deliver the remaining output, and close the pipe. Idempotent."""
@@ -81,7 +81,7 @@ class RawOutput:
         self._finish()
         if self._timer is not None:
             self._timer.cancel()
-        self._pump.watch(self._fd, None)
+        self._io_loop.watch(self._fd, None)
         os.close(self._fd)
         self._fd = -1
 
@@ -97,10 +97,10 @@ class RawOutput:
             self._tell_lines(0, self._limit.admit(lines))
             if self._limit.pending and not self._awaits_second:
                 self._awaits_second = True
-                self._pump.call(lambda: self._wait_until(int(now_s) + 1))
+                self._io_loop.call(lambda: self._wait_until(int(now_s) + 1))
 
     def _wait_until(self, due_s: float) -> None:
-        self._pump.later(due_s, self._second_over)
+        self._io_loop.later(due_s, self._second_over)
 
     def _second_over(self) -> None:
         self._awaits_second = False

@@ -12,7 +12,7 @@ from callboard.backends.executors.process_state import surroundings
 from callboard.backends.executors.shared_memory import HEARD
 from callboard.backends.executors.slot import Slot
 from callboard.backends.executors.statements import interrupt_statements
-from callboard.backends.executors.thread_wakeup import ThreadWakeup, silent_bell
+from callboard.backends.executors.thread_wakeup import ThreadWakeup, no_subscription
 from callboard.backends.executors.wire import ToChild
 from callboard.backends.system import limit_own_memory, waiting_for
 from callboard.backends.waker import Waker
@@ -25,7 +25,7 @@ class ThreadChild(ChildBase):
         """Run jobs until the node says END."""
         self._slots: dict[int, Slot] = {}
         self._surplus = 0
-        self._crew = ThreadWakeup(self.next_index, lambda: self._surplus > 0)
+        self._wakeup = ThreadWakeup(self.next_index, lambda: self._surplus > 0)
         self._lock = threading.Lock()
         bell = Waker()
         self.channel.nudge = bell.ring
@@ -42,7 +42,7 @@ class ThreadChild(ChildBase):
             for kind, *rest in self.receive(wait=False):
                 if kind == ToChild.RUN:
                     self.take(*rest)
-                    self._crew.call()
+                    self._wakeup.call()
                 elif kind == ToChild.LIMIT:
                     self._limit(*rest)
                 elif kind == ToChild.GIVEN_UP:
@@ -64,10 +64,10 @@ class ThreadChild(ChildBase):
             for number in free[: max(slots - len(self._slots), 0)]:
                 slot = self._slots[number] = Slot(self, number, AsyncRunner(), surroundings.after_job)
                 threading.Thread(target=self._work, args=(slot,), name=f"slot-{number}", daemon=True).start()
-            self._crew.size = len(self._slots)
+            self._wakeup.size = len(self._slots)
             for slot in self._slots.values():
                 slot.pauses = self._surplus > 0
-        self._crew.call()
+        self._wakeup.call()
 
     def _limit(self, index: int) -> None:
         """Raise TimeLimitExceeded in a job that has overrun."""
@@ -81,7 +81,7 @@ class ThreadChild(ChildBase):
 
     def _work(self, slot: Slot) -> None:
         """Run a slot's thread."""
-        crew, bell, called = self._crew, silent_bell(), False
+        crew, bell, called = self._wakeup, no_subscription(), False
         slot.target.arm(0)
         try:
             while not self._leaves(slot):
@@ -105,5 +105,5 @@ class ThreadChild(ChildBase):
                 return False
             self._surplus -= 1
             del self._slots[slot.number]
-            self._crew.size = len(self._slots)
+            self._wakeup.size = len(self._slots)
             return True

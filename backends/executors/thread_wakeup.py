@@ -22,7 +22,7 @@ QUICK_JOBS_MIN: Final = 8
 _STAND_BY_S: Final = 0.002
 
 
-def silent_bell() -> threading.Lock:
+def no_subscription() -> threading.Lock:
     """Return a held lock, which is released to wake the thread that waits on it."""
     bell = threading.Lock()
     bell.acquire()
@@ -45,7 +45,7 @@ class ThreadWakeup:
         self._resting: list[threading.Lock] = []
         self._called = False
         self._seen = (0, 0)  # the next index, and when it was that
-        self._nap = silent_bell()
+        self._nap = no_subscription()
 
     def call(self) -> None:
         """Wake one thread if there is work. Pick the most recently active, which is still in the CPU caches."""

@@ -39,7 +39,7 @@ class Before(NamedTuple):
 
 def ask_store(context: JobContext, ask: Callable[[JobStore], T]) -> T:
     """Call the job's store, waiting out an outage: a task would not be retried for that error."""
-    return steps_of_run(context).until_back(lambda: ask(store_of_jobs()))
+    return steps_of_run(context).with_retries(lambda: ask(store_of_jobs()))
 
 
 def retry_with(context: JobContext, **changes: Any) -> None:

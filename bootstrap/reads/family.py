@@ -16,7 +16,7 @@ from callboard.core.records import JobState
 from callboard.core.storage.ids import flow_of
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
-from callboard.reads.histories import read_deeds
+from callboard.reads.histories import read_steps
 from callboard.reads.workflows import cause_of, is_flow
 
 if TYPE_CHECKING:
@@ -53,7 +53,7 @@ def read_children(store: JobStore, job_id: str, limit: int = _ALL) -> tuple[list
     """Return a job's children, oldest first, and how many are left out. Completed ones are left out first."""
     known = {link.child: ChildView(link.child, link.name, "gone") for link in children_of(store, job_id, _ALL)}
     with suppress(CodecError):  # without the payload key, the links have to do
-        for did in read_deeds(store, job_id):
+        for did in read_steps(store, job_id):
             if child := did.begun.child:
                 known.pop(child, None)  # step records have the exact order, and the children of earlier versions
                 known[child] = ChildView(child, did.name, "completed" if did.done else "gone")

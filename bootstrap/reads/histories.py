@@ -22,7 +22,7 @@ EVENTS_MAX: Final = 500
 """The maximum events read for one job or workflow. Each may have 64 KiB."""
 
 
-def read_deeds(store: JobStore, job_id: str) -> list[StepRecord]:
+def read_steps(store: JobStore, job_id: str) -> list[StepRecord]:
     """Return a job's steps and waits. Raises CodecError."""
     return deeds(read_memory(store, job_id))
 
@@ -32,7 +32,7 @@ def read_history(store: JobStore, job: JobRecord) -> History:
     left_out: list[str] = []
     did: list[StepRecord] | None = None
     try:
-        did = read_deeds(store, job.id)
+        did = read_steps(store, job.id)
     except CodecError as error:
         left_out.append(f"its steps, sleeps and runs can't be read: {error.message}")
     (notes,) = store.notes([InList(EVENT, flow_of(job.id), EVENTS_MAX + 1)]).notes

@@ -9,7 +9,7 @@ import threading
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.kv.minutes import MINUTE, minute_note
-from callboard.core.kv.periods import ask_folded, read_folded, stretches_in
+from callboard.core.kv.periods import ask_folded, read_folded, rollups_in
 from callboard.core.kv.values import InList
 from callboard.core.monitoring.periods import HOUR, Period, in_steps
 from callboard.core.monitoring.rollups import by_minute
@@ -60,7 +60,7 @@ class Periods:
         with self._lock:
             known = self._kept.get((version, asks))
         if known is None:
-            known = _Read(*stretches_in(note for notes in (store.notes(asks).notes if asks else ()) for note in notes))
+            known = _Read(*rollups_in(note for notes in (store.notes(asks).notes if asks else ()) for note in notes))
             with self._lock:
                 current = [one for one in self._kept.items() if one[0][0] == version]
                 self._kept = dict(current[-_KEPT_MAX:]) | {(version, asks): known}

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import NotFound
 from callboard.core.kv.changes import DEPLOY, KEPT_MS, LEADER
-from callboard.core.monitoring.anomalies import Sort, gravity, same_in, trouble_at
+from callboard.core.monitoring.anomalies import Sort, anomaly_at, gravity, same_in
 from callboard.core.monitoring.change_ranking import BACK_MS, LIKELY, RankedChange, suspects
 from callboard.core.monitoring.change_text import was_of, words_of
 from callboard.core.monitoring.minutes import MINUTE_MS
@@ -147,15 +147,15 @@ def _then(look: PageContext, shown: Period, asked: int | None) -> Then:
     if asked is None:
         # Coarse steps hide short anomalies.
         periods = [period_of(look, one) for one in SCALES.values() if one.step_minutes <= shown.scale.step_minutes]
-        found = [(trouble, period) for period in periods if (trouble := trouble_at(period, None)) is not None]
+        found = [(trouble, period) for period in periods if (trouble := anomaly_at(period, None)) is not None]
         if not found:
             return Then(None, None, shown)
         gravest, its_period = max(found, key=lambda one: gravity(*one))
         return _closely(look, Then(gravest.first, gravest, its_period))
     period = _around(look, _kept(look.now.now_ms // MINUTE_MS, asked)[0], asked)
-    if (trouble := trouble_at(period, min(asked, period.last))) is not None:
+    if (trouble := anomaly_at(period, min(asked, period.last))) is not None:
         return Then(trouble.first, trouble, period)
-    if shown.scale is not period.scale and (trouble := trouble_at(shown, asked)) and trouble.first < period.first:
+    if shown.scale is not period.scale and (trouble := anomaly_at(shown, asked)) and trouble.first < period.first:
         return _closely(look, Then(trouble.first, trouble, shown))
     return Then(asked, None, period)
 

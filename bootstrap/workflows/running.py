@@ -105,7 +105,7 @@ class RunningWorkflow:
     @cached_property
     def _body(self) -> bytes:
         """The body of the workflow's root job, or empty if that is gone."""
-        job = self._additions.until_back(lambda: self._store.job(self.id))
+        job = self._additions.with_retries(lambda: self._store.job(self.id))
         return b"" if job is None else job.body
 
     @cached_property
@@ -168,7 +168,7 @@ class RunningWorkflow:
 
         run, data = (self._context.job_id, self._context.token), pack_addition(steps)
         try:
-            added = self._additions.until_back(push)
+            added = self._additions.with_retries(push)
         except Conflict:
             return False
         if not added:

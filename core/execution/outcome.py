@@ -18,7 +18,7 @@ from callboard.core.definitions.retry import backoff
 from callboard.core.error_record import decode_error, encode_error
 from callboard.core.errors import CodecError
 from callboard.core.execution.runs import EndKind, RunEnd
-from callboard.core.leader.unroutable import shelf_line
+from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.lifecycle import isolated
 from callboard.core.limits.permits import AGAIN_S, PAUSE_MIN_S
 from callboard.core.records import Backoff, ErrorRecord, Held, Outcome, OutcomeKind, Step, TakenJob
@@ -122,7 +122,7 @@ def not_opened(held: Held, job: TakenJob) -> Outcome:
 def _not_known(held: Held, job: TakenJob, mark: str = "") -> Outcome:
     if isolated(job.losses):  # if at_most_once, this is failed(): the first loss ends handle()
         return Outcome(held, OutcomeKind.SNOOZED, UNKNOWN_JOB_DELAY_S)
-    return Outcome(held, OutcomeKind.NOT_KNOWN, shelf=shelf_line(job.queue, job.name, mark))
+    return Outcome(held, OutcomeKind.NOT_KNOWN, shelf=unroutable_list(job.queue, job.name, mark))
 
 
 def _attempt(end: RunEnd, held: Held, job: TakenJob, defaults: QueueDefaults, draw: float) -> Outcome:

@@ -102,7 +102,7 @@ def kept_in(note: KvEntry) -> Kept | None:
             return None
 
 
-def put_aside(store: KvStore, run: tuple[str, Token], data: bytes, step: str = "") -> bytes:
+def store_large(store: KvStore, run: tuple[str, Token], data: bytes, step: str = "") -> bytes:
     """Store the result of a running job or of one of its steps, and return a reference to it. Safe to retry.
 
     Raises:

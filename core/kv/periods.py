@@ -84,7 +84,7 @@ def ask_folded(scale: Scale, first: int, last: int, until: int) -> list[InList]:
     return asks
 
 
-def stretches_in(notes: Iterable[KvEntry]) -> tuple[dict[int, Rollup], int]:
+def rollups_in(notes: Iterable[KvEntry]) -> tuple[dict[int, Rollup], int]:
     """Decode rollups by their first minute, and count the unreadable ones."""
     found: dict[int, Rollup] = {}
     unreadable = 0
@@ -111,7 +111,7 @@ def fold(store: KvStore, folded: Folded) -> Change:
     new, _ = by_minute(minute_note(note) for note in raw if note.place <= last)
     writes: list[Put | Sweep] = [*_puts(HOUR, new)]
     for (_, coarse), notes in zip(pairs, earlier, strict=True):
-        new = _steps(coarse, stretches_in(notes)[0] | new, last)
+        new = _steps(coarse, rollups_in(notes)[0] | new, last)
         writes += _puts(coarse, new)
     if new:  # seldom, for each sweep is a statement
         writes += [Sweep(PERIOD, one.name, last - one.kept_minutes) for one in SCALES.values()]

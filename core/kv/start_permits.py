@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from callboard.core.kv.admission import HOLDS, STARTED, holds_of, put_flags
 from callboard.core.kv.values import ABSENT, Change, Expect
 from callboard.core.limits.handover import chains_of
-from callboard.core.limits.permits import ASKS, FREE, GAVE, PENDING, SUCCESSOR, USED, Start, start_of, without_leave
+from callboard.core.limits.permits import ASKS, FREE, GAVE, PENDING, SUCCESSOR, USED, Start, start_of, without_permit
 from callboard.core.limits.prefetch import key_to_hand_over
 from callboard.core.limits.wait_lists import about_of
 from callboard.core.storage.change_feed import GATE
@@ -32,7 +32,7 @@ class StartPermit(NamedTuple):
     serial: list[tuple[Token, str, str]]
 
 
-def take_leave(store: KvStore, jobs: Sequence[TakenJob], overdue: Container[Token] = ()) -> StartPermit:
+def take_permits(store: KvStore, jobs: Sequence[TakenJob], overdue: Container[Token] = ()) -> StartPermit:
     """Acquire start permits for up to 1,000 jobs. Only one of two executions gets a job's permit.
 
     It takes one read, and one write if any job is rate-limited. Jobs in `overdue` are refused if they are still
@@ -87,14 +87,14 @@ def hand_over(store: KvStore, handovers: Iterable[Handover]) -> None:
 
 def _handing_over(chain: Sequence[Held], notes: Mapping[str, KvEntry]) -> Change:
     """Return the change for one chain. A job whose key was stopped meanwhile still runs, but can't start again."""
-    flags = {run.id: without_leave(notes[run.id].place) | GAVE for run in chain[:-1] if run.id in notes}
+    flags = {run.id: without_permit(notes[run.id].place) | GAVE for run in chain[:-1] if run.id in notes}
     if (taker := notes.get(chain[-1].id)) is not None:
         flags[taker.id] = FREE if taker.place == SUCCESSOR else taker.place & ~ASKS
     return Change([put_flags(*one) for one in flags.items()],
                   [Expect(HOLDS, job_id, notes[job_id].version) for job_id in flags], run=(chain[0].id, chain[0].token))
 
 
-def give_leave_back(store: KvStore, job_id: str, version: int) -> None:
+def return_permit(store: KvStore, job_id: str, version: int) -> None:
     """Release the permit of an execution that never started, unless the entry has been written since."""
     store.note([Change([put_flags(job_id, PENDING)], [Expect(HOLDS, job_id, version)])])
 

@@ -29,7 +29,7 @@ from callboard.core.kv.admission import (
 from callboard.core.kv.compare_and_set import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
 from callboard.core.kv.job_states import IDS_MAX
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
-from callboard.core.limits.permits import UNTOUCHED, USED, without_leave
+from callboard.core.limits.permits import UNTOUCHED, USED, without_permit
 from callboard.core.limits.stops import ends_ms, told_stop
 from callboard.core.limits.wait_lists import about_of
 from callboard.core.messages import Done, StopKey
@@ -138,7 +138,7 @@ def _take_leaves(store: KvStore, stop: KeyStop) -> None:
     """
     (notes,) = store.notes([InList(HOLDS)]).notes
     covered = {about for about in {note.data for note in notes} if any(map(stop.covers, about_of(about).keys))}
-    changes = [Change([put_flags(note.id, without_leave(note.place) | UNTOUCHED * (not note.place & USED))],
+    changes = [Change([put_flags(note.id, without_permit(note.place) | UNTOUCHED * (not note.place & USED))],
                       [Expect(HOLDS, note.id, note.version)], rings=topics_for(note.place))
                for note in notes if note.data in covered]
     for first in range(0, len(changes), IDS_MAX):

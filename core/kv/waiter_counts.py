@@ -14,7 +14,7 @@ from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.kv.values import ByIds, Put
 from callboard.core.limits.tenants import PARTS_MAX, TENANTS_MAX, TenantWait
-from callboard.core.limits.waiter_counts import CROWDS_MAX, LINES_MAX, WaiterGroup
+from callboard.core.limits.waiter_counts import GROUPS_MAX, LINES_MAX, WaiterGroup
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -25,10 +25,10 @@ CENSUS: Final = "census"
 """The kind of the single entry. Its position is the time of the count."""
 _NOW: Final = "now"
 _MAX_BYTES: Final = 1 << 20
-ASK_CENSUS: Final = ByIds(CENSUS, (_NOW,))
+ASK_COUNTS: Final = ByIds(CENSUS, (_NOW,))
 
 
-def put_census(crowds: Sequence[WaiterGroup], tenants: Sequence[TenantWait], now_ms: int) -> Put:
+def put_counts(crowds: Sequence[WaiterGroup], tenants: Sequence[TenantWait], now_ms: int) -> Put:
     """Return the write of the current counts."""
     rows = [[one.name, one.jobs, one.keys, dict(one.lines)] for one in crowds]
     whose = [[one.name, one.jobs, [list(part) for part in one.parts]] for one in tenants]
@@ -52,7 +52,7 @@ def groups_in(note: KvEntry) -> tuple[WaiterGroup, ...] | None:
     match _decoded(note):
         case [list(rows), *_]:
             crowds = [crowd for row in rows if (crowd := _group(row)) is not None]
-            return tuple(crowds) if len(crowds) == len(rows) <= CROWDS_MAX + 1 else None
+            return tuple(crowds) if len(crowds) == len(rows) <= GROUPS_MAX + 1 else None
         case _:
             return None
 

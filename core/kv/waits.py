@@ -13,11 +13,11 @@ from callboard.core.checks import PAGE_MAX
 from callboard.core.kv.admission import LIMIT, SPENT, STOP, keys_in
 from callboard.core.kv.stops import STOPS_MAX
 from callboard.core.kv.values import NUMBER_MAX, ByIds, InList
-from callboard.core.kv.waiter_counts import ASK_CENSUS, groups_in, tenants_in
+from callboard.core.kv.waiter_counts import ASK_COUNTS, groups_in, tenants_in
 from callboard.core.limits.tenants import tenants_of
 from callboard.core.limits.wait_lists import KEY, RESTS, asked_ms_of
 from callboard.core.limits.wait_reason import Keys
-from callboard.core.limits.waiter_counts import CROWDS_MAX, Names, crowds_of
+from callboard.core.limits.waiter_counts import GROUPS_MAX, Names, waiter_groups
 from callboard.core.monitoring.waiting import TIMED_MAX, Seen, Waits, is_cut, waits_of
 from callboard.core.ports.board import WAITING_MAX
 from callboard.core.records import JobState, ListHead, PageMark, Waiter
@@ -89,7 +89,7 @@ def key_waits(store: JobStore, own: str = "") -> KeyWaits:
     """
     total = sum(one.lines for one in store.waiting())
     many = total >= WAITING_MAX
-    found = store.notes([*_ALL_KEYS, *([ASK_CENSUS] if many else [])])
+    found = store.notes([*_ALL_KEYS, *([ASK_COUNTS] if many else [])])
     named = keys_in(found.notes[0], (), found.notes[1])
     counts = [(note.place, crowds) for note in (found.notes[2] if many else ())
               if found.now_ms - note.place < COUNT_STALE_MS and (crowds := groups_in(note)) is not None]
@@ -98,7 +98,7 @@ def key_waits(store: JobStore, own: str = "") -> KeyWaits:
     if total and not counts:
         lengths = _some_lengths(store, named) if many else store.lines([], lengths_of=FOR_GATE).lengths
         names = Names(named, own)
-        crowds, tenants = crowds_of(lengths, names), tenants_of(lengths, names)
+        crowds, tenants = waiter_groups(lengths, names), tenants_of(lengths, names)
     fronts = _fronts(store, crowds)
     return KeyWaits(Keys(named, found.now_ms), crowds, fronts, _since_ms(store, crowds, fronts), own, counted_ms,
                     at_least=many and not counts, tenants=tenants)
@@ -118,7 +118,7 @@ def _some_lengths(store: JobStore, named: Sequence[KeyRow]) -> dict[str, int]:
     """Return lower bounds, from one read each, for the first lists and those of stopped or configured keys."""
     first = [job.line for job in store.in_order(JobState.WAITING, None, _FIRST).jobs if job.line.startswith(FOR_GATE)]
     own = [KEY + row.key for row in sorted(named, key=lambda row: row.stop is None) if not row.key.endswith("*")]
-    lines = list(dict.fromkeys([*first, *own[:CROWDS_MAX]]))
+    lines = list(dict.fromkeys([*first, *own[:GROUPS_MAX]]))
     most = min(PAGE_MAX, WAITING_MAX // max(1, len(lines)))
     fronts = store.lines([ListHead(line, most) for line in lines]).fronts
     return {line: len(front) for line, front in zip(lines, fronts, strict=True) if front}

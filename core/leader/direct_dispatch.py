@@ -28,7 +28,7 @@ QUEUES_MAX: Final = 1_000
 """Maximum queues for direct dispatch, because the leader rewrites all rules whenever it starts to wait."""
 
 
-def standing_orders(survey: Survey, own: SessionId | None, but: Collection[str] = ()) -> tuple[DirectDispatch, ...]:
+def direct_dispatches(survey: Survey, own: SessionId | None, but: Collection[str] = ()) -> tuple[DirectDispatch, ...]:
     """Return an idle leader's dispatch rules: for each queue, the slots that `head_start` would fill first.
 
     Args:

@@ -40,7 +40,7 @@ DIGEST_CHARS: Final = 2 * _DIGEST_BYTES
 """Length of a name's digest."""
 
 
-def shelf_line(queue: str, name: str, mark: str = "") -> str:
+def unroutable_list(queue: str, name: str, mark: str = "") -> str:
     """Return the unroutable wait list for a queue, a job name and, optionally, a required mark."""
     return f"{SHELF}{queue} {digest(name)} {mark}".rstrip()
 
@@ -89,18 +89,18 @@ def knows(shelves: UnroutableJobs, session: SessionId, name: str) -> bool:
 def takes(shelves: UnroutableJobs, session: SessionId, shelf: UnroutableGroup) -> bool:
     """Return whether the session's node can run a group: it defines the job, has its key and takes its arguments."""
     queue, name, line, *_ = shelf
-    return knows(shelves, session, name) and (line == shelf_line(queue, name) or any(
-        line == shelf_line(queue, name, mark) for mark in _marks(shelves.known[session], name)))
+    return knows(shelves, session, name) and (line == unroutable_list(queue, name) or any(
+        line == unroutable_list(queue, name, mark) for mark in _marks(shelves.known[session], name)))
 
 
 def missing(shelves: UnroutableJobs, serving: Iterable[SessionView], shelf: UnroutableGroup) -> Missing:
     """Return the reason why none of these sessions takes the group."""
-    if shelf.line == shelf_line(shelf.queue, shelf.name) or not any(
+    if shelf.line == unroutable_list(shelf.queue, shelf.name) or not any(
             knows(shelves, view.session, shelf.name) for view in serving):
         return "unknown_job"
     if shelf.need:
         return "unfit"
-    return "not_sealed" if shelf.line == shelf_line(shelf.queue, shelf.name, UNSEALED) else "no_key"
+    return "not_sealed" if shelf.line == unroutable_list(shelf.queue, shelf.name, UNSEALED) else "no_key"
 
 
 def unshelve(
@@ -158,7 +158,7 @@ def unexplained(shelves: UnroutableJobs, sessions: Iterable[SessionView]) -> tup
     """Return the `unknown` groups whose name some session defines. Finding their reason requires reading a job."""
     views = tuple(sessions)
     return tuple(shelf for shelf in unknown(shelves, views) if not shelf.need
-                 and shelf.line not in {shelf_line(shelf.queue, shelf.name, mark) for mark in ("", UNSEALED)}
+                 and shelf.line not in {unroutable_list(shelf.queue, shelf.name, mark) for mark in ("", UNSEALED)}
                  and any(knows(shelves, view.session, shelf.name) for view in views))
 
 

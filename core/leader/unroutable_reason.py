@@ -9,7 +9,7 @@ from callboard.core.body import read_body
 from callboard.core.definitions.argument_fit import just_these
 from callboard.core.definitions.signature_compat import AS, FIELD, PLACES, mark
 from callboard.core.errors import QueueError
-from callboard.core.leader.unroutable import shelf_line
+from callboard.core.leader.unroutable import unroutable_list
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -28,7 +28,7 @@ def awaited(job: JobRecord) -> str:
     except QueueError:
         return ""
     return next((need for need in _possible(body)
-                 if job.line == shelf_line(job.queue, job.name, mark(job.name, need))), "")
+                 if job.line == unroutable_list(job.queue, job.name, mark(job.name, need))), "")
 
 
 def _possible(body: Body) -> Iterator[str]:

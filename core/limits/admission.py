@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.fair_shares import FairShares
 from callboard.core.limits.key_spec import pack_about
-from callboard.core.limits.permits import ASKS, FREE, PENDING, SUCCESSOR, UNTOUCHED, USED, without_leave
+from callboard.core.limits.permits import ASKS, FREE, PENDING, SUCCESSOR, UNTOUCHED, USED, without_permit
 from callboard.core.limits.prefetch import KeyPrefetch, key_to_hand_over
 from callboard.core.limits.prefetch_routing import Admitted, PrefetchRouting, spare_room
 from callboard.core.limits.rate_window import RateWindow
@@ -109,7 +109,7 @@ class Admission:
         self._successors = KeyPrefetch()
         self.serial = SerialKeys(view.tickets)
         self._has_nodes = successors
-        self._whereabouts = PrefetchRouting()
+        self._routing = PrefetchRouting()
         self._unplanned: list[Admitted] = []
         self._slots: Mapping[str, int] = {}
         self._later_ms: int | None = None
@@ -254,9 +254,9 @@ class Admission:
             self.serial.spare = spare_room(survey, let_in)
         if not let_in or not (self._successors.keys or any(one.in_batch for one in let_in)):
             return decide(survey)
-        lacking = {key: self._whereabouts.lacking(sorted(self._held.get(key, ())), self._successors.of(key))
+        lacking = {key: self._routing.lacking(sorted(self._held.get(key, ())), self._successors.of(key))
                    for key in {one.follows for one in let_in} if key is not None}
-        return self._whereabouts.plan(survey, let_in, lacking, decide)
+        return self._routing.plan(survey, let_in, lacking, decide)
 
     def ended_in_line(self, job_id: str) -> None:
         """Record the end of a job that held no keys."""
@@ -345,7 +345,7 @@ class Admission:
     def stop(self, row: LimitedRow, now_ms: int, *, ready: bool) -> AdmissionStep:
         """Return a ready job of a blocked key to its wait list. If a node has the job, revoke its start permit."""
         if not ready:
-            return AdmissionStep(row, LET_IN, without_leave(row.place))
+            return AdmissionStep(row, LET_IN, without_permit(row.place))
         self._take_back(row, now_ms)
         return self._to_head(row, now_ms)
 
@@ -636,7 +636,7 @@ class Admission:
             self._retried.remove(row.id)
             self._later_ms = 0
         self._successors.left(row.id)
-        self._whereabouts.left(row.id)
+        self._routing.left(row.id)
         if about.serial:
             self.serial.left(row.id, about.serial)
         _discard(self._of_queue, about.queue, row.id)

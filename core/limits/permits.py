@@ -54,7 +54,7 @@ def start_of(flags: int, *, once: bool) -> Start:
     return Start.TAKE if flags & PENDING and not once else Start.NOW
 
 
-def without_leave(flags: int) -> int:
+def without_permit(flags: int) -> int:
     """Return the flags with the permit revoked: the job may neither start nor wait on its node."""
     return flags & ~_FOLLOWS | USED
 

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from callboard.core.records import KeyRow
 
-CROWDS_MAX: Final = 50
+GROUPS_MAX: Final = 50
 """Maximum groups listed, the largest ones. The rest are summed in one unnamed group."""
 LINES_MAX: Final = 5
 """Maximum wait lists named per group, the longest ones."""
@@ -49,15 +49,15 @@ class Names:
         return next((name for name in self._families if key.startswith(name[:-1])), f"{head}:*" if colon else key)
 
 
-def crowds_of(lengths: Mapping[str, int], names: Names) -> tuple[WaiterGroup, ...]:
+def waiter_groups(lengths: Mapping[str, int], names: Names) -> tuple[WaiterGroup, ...]:
     """Group the wait lists that belong to keys, largest group first."""
     named: dict[str, list[str]] = {}
     for line in lengths:
         if (key := key_of_line(line)) is not None:
             named.setdefault(names.of(key), []).append(line)
     order = sorted(named, key=lambda name: (-sum(lengths[line] for line in named[name]), name))
-    crowds = [_crowd(name, named[name], lengths) for name in order[:CROWDS_MAX]]
-    if others := [line for name in order[CROWDS_MAX:] for line in named[name]]:
+    crowds = [_crowd(name, named[name], lengths) for name in order[:GROUPS_MAX]]
+    if others := [line for name in order[GROUPS_MAX:] for line in named[name]]:
         crowds.append(_crowd("", others, lengths))
     return tuple(crowds)
 

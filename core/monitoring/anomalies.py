@@ -59,12 +59,12 @@ class Anomaly(NamedTuple):
     size: int
 
 
-def trouble_at(period: Period, minute: int | None) -> Anomaly | None:
+def anomaly_at(period: Period, minute: int | None) -> Anomaly | None:
     """Return the most severe anomaly that is ongoing in a minute or begins just after it.
 
     Without a minute, return the most severe one still ongoing at the period's end, or else the most severe of all.
     """
-    found, near = troubles_in(period), _near_minutes(period)
+    found, near = anomalies_in(period), _near_minutes(period)
     if minute is None:
         return max(found, key=lambda one: gravity(one, period), default=None)
     return max((one for one in found if one.first - near <= minute <= one.last),
@@ -82,11 +82,11 @@ def _near_minutes(period: Period) -> int:
 
 def same_in(period: Period, coarse: Anomaly, step_minutes: int) -> Anomaly | None:
     """Find, in a finer period, an anomaly that was detected at a resolution of `step_minutes`."""
-    return next((one for one in troubles_in(period) if one[:2] == coarse[:2] and set(one.queues) & set(coarse.queues)
+    return next((one for one in anomalies_in(period) if one[:2] == coarse[:2] and set(one.queues) & set(coarse.queues)
                  and abs(one.first - coarse.first) < step_minutes), None)
 
 
-def troubles_in(period: Period) -> list[Anomaly]:
+def anomalies_in(period: Period) -> list[Anomaly]:
     """Return the anomalies that began in a period. Conditions present from its first steps are not included."""
     names = [step.by_name() for step in period.steps]
     queues = [step.by_queue() for step in period.steps]

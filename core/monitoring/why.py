@@ -11,7 +11,7 @@ from callboard.core.error_record import decode_error
 from callboard.core.errors import CodecError
 from callboard.core.kv import debounce
 from callboard.core.leader.isolation import ALONE_S
-from callboard.core.leader.unroutable import missing, serves, shelf_line, shelved, takes
+from callboard.core.leader.unroutable import missing, serves, shelved, takes, unroutable_list
 from callboard.core.leader.unroutable_reason import awaited
 from callboard.core.lifecycle import LIVE, Event, isolated
 from callboard.core.limits.wait_lists import resting_queue
@@ -210,7 +210,7 @@ def _shelved(job: JobRecord, around: WaitContext) -> Reason:
             return reason
     if all(view.draining for view in knowing):
         return Reason("draining", f"every node that knows job {job.name} is draining ({_nodes(knowing)})")
-    fault = ("does not know" if job.line == shelf_line(job.queue, job.name) else
+    fault = ("does not know" if job.line == unroutable_list(job.queue, job.name) else
              "has another signature for" if need else "lacks the payload key for")
     return Reason("known_elsewhere", f"a node that it was given to {fault} job {job.name}; {_nodes(knowing)} "
                                      f"{'does' if len(knowing) == 1 else 'do'}: the leader assigns it there within "

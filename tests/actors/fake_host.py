@@ -36,9 +36,9 @@ class FakeExecutor:
     def submit(self, hands):
         with self.lock:
             self.backlog.extend(TakenJobs(hands))
-        self._pump()
+        self._io_loop()
 
-    def _pump(self):
+    def _io_loop(self):
         with self.lock:
             back, ready, poised = [], [], []
             if self.held:
@@ -71,7 +71,7 @@ class FakeExecutor:
         self._go(ready, generation)
         if back:
             self.events.on_ends((), [RunEnd(token, EndKind.NOT_STARTED) for token in back])
-            self._pump()
+            self._io_loop()
 
     def _go(self, ready, generation):
         for job in ready:
@@ -95,7 +95,7 @@ class FakeExecutor:
             if self.current.pop(job.token, None) is not None:  # else it was cancelled, and that end was reported
                 self.events.on_ends(completed, others)  # with the lock, so that no stop comes between
             self.idle.notify_all()
-        self._pump()
+        self._io_loop()
 
     def capacity(self, ahead_s):
         return self.slots * (self.host.per_slot if ahead_s else 1)
@@ -111,11 +111,11 @@ class FakeExecutor:
             back += [token for token in tokens if self.kept.pop(token, None) is not None]
             self.backlog = deque(job for job in self.backlog if job.token not in tokens)
         self.events.on_ends((), [RunEnd(token, EndKind.NOT_STARTED) for token in back])
-        self._pump()
+        self._io_loop()
 
     def resize(self, slots):
         self.slots = slots
-        self._pump()
+        self._io_loop()
 
     def set_timeout(self, timeout_s):
         self.timeout_s = timeout_s
@@ -146,7 +146,7 @@ class FakeExecutor:
     def hold(self):
         with self.lock:
             self.held = True
-        self._pump()
+        self._io_loop()
 
     def stop(self, deadline_boot_s):
         self.hold()

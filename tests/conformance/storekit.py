@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from callboard.core.error_record import decode_error, encode_error
-from callboard.core.leader.unroutable import shelf_line
+from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.records import (
     Assignment,
     AssignReceipt,
@@ -144,12 +144,13 @@ class Rig:
 
     def shelve(self, session: SessionId, *jobs: TakenJob) -> None:
         """The node does not know these."""
-        outcomes = [Outcome(held(one), OutcomeKind.NOT_KNOWN, shelf=shelf_line(one.queue, one.name)) for one in jobs]
+        outcomes = [Outcome(held(one), OutcomeKind.NOT_KNOWN, shelf=unroutable_list(one.queue, one.name))
+                    for one in jobs]
         assert self.store.finish(session, outcomes) == FinishReceipt(len(jobs), ())
 
     def unshelve(self, session: SessionId, count: int = 1, queue: str = "q", name: str = "app.work") -> AssignReceipt:
         """Give a session jobs of one shelf."""
-        order = RerouteAssignment(session, queue, queue, shelf_line(queue, name), count)
+        order = RerouteAssignment(session, queue, queue, unroutable_list(queue, name), count)
         return self.store.assign(self.epoch, Plan(shelved=(order,)))
 
     def look(self) -> AssignReceipt:
@@ -211,7 +212,7 @@ class Rig:
                delay_s: float = 0.0, error: bytes | None = None, result: bytes | None = None,
                progress: tuple[float | None, str] | None = None) -> FinishReceipt:
         """One outcome."""
-        shelf = shelf_line("q", "app.work") if kind is OutcomeKind.NOT_KNOWN else ""
+        shelf = unroutable_list("q", "app.work") if kind is OutcomeKind.NOT_KNOWN else ""
         return self.store.finish(session, [Outcome(held(job), kind, delay_s, error, result, progress, shelf)])
 
     def succeed(self, session: SessionId, job: TakenJob, kind: OutcomeKind = OutcomeKind.COMPLETED, *,

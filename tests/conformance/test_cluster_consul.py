@@ -394,6 +394,6 @@ def test_threads_end_with_the_backend_though_they_wait_in_queries(site, monkeypa
     a.subscribe(lambda _: None)
     own = set(threading.enumerate()) - before
     assert len(own) == 3
-    eventually(lambda: len(a._bells._client._transports[0]._sockets) == 2, WAIT_S, "both wait")
+    eventually(lambda: len(a._notifier._client._transports[0]._sockets) == 2, WAIT_S, "both wait")
     a.close()
     assert not any(thread.is_alive() for thread in own)

@@ -20,22 +20,22 @@ class Ear:
     """Listens to a topic of a store."""
 
     def __init__(self, store: JobStore, topic: str) -> None:
-        self._rung = threading.Semaphore(0)
+        self._notified = threading.Semaphore(0)
         self.store = store
         self.thread: threading.Thread | None = None
         self.bell = store.listen(topic, self._hear)
 
     def _hear(self) -> None:
         self.thread = threading.current_thread()
-        self._rung.release()
+        self._notified.release()
 
     def hears(self) -> bool:
         """Whether it is rung before the deadline."""
-        return self._rung.acquire(timeout=WAIT_S)
+        return self._notified.acquire(timeout=WAIT_S)
 
     def heard(self) -> bool:
         """Whether it was rung since it was last asked."""
-        return self._rung.acquire(blocking=False)
+        return self._notified.acquire(blocking=False)
 
 
 # Ringing and listening ------------------------------------------------------------------------------------------------

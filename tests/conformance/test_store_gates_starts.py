@@ -5,7 +5,7 @@ from __future__ import annotations
 from storekit import Rig, job
 from test_store_gates import Leader, limited, line_of
 
-from callboard.core.kv.start_permits import give_leave_back, take_leave, tell_started
+from callboard.core.kv.start_permits import return_permit, take_permits, tell_started
 from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
@@ -26,7 +26,7 @@ def test_a_node_is_told_which_jobs_were_let_in(rig: Rig):
     Leader(rig).settle()
     taken = rig.get(rig.node(), 2)
     assert {one.id: one.gated for one in taken} == {"a": True, "plain": False}
-    assert len(take_leave(rig.store, taken).free) == 2, "no key has a rate"
+    assert len(take_permits(rig.store, taken).free) == 2, "no key has a rate"
 
 
 def test_a_rate_counts_from_the_start_also_for_the_next_leader(rig: Rig):
@@ -34,7 +34,7 @@ def test_a_rate_counts_from_the_start_also_for_the_next_leader(rig: Rig):
     rig.clock.advance(30)
     assert leader.settle() == Leader(rig).settle() == 0, "it waits for a slot, and may start at any time"
     found = rig.get_one(rig.node())
-    assert take_leave(rig.store, [found]).counted
+    assert take_permits(rig.store, [found]).counted
     tell_started(rig.store, [found.held])
     assert Leader(rig).settle() == 0
     rig.clock.advance(9)
@@ -46,10 +46,10 @@ def test_a_rate_counts_from_the_start_also_for_the_next_leader(rig: Rig):
 def test_who_comes_again_after_a_loss_is_a_new_start(rig: Rig):
     leader = rated(rig, "a", "b")
     first = rig.run_one(lost := rig.node())
-    take_leave(rig.store, [first])
+    take_permits(rig.store, [first])
     rig.end(lost)
     again = rig.get_one(session := rig.node("n2"))
-    assert take_leave(rig.store, [again]).refused == [again.token]
+    assert take_permits(rig.store, [again]).refused == [again.token]
     rig.succeed(session, again, OutcomeKind.SNOOZED, delay_s=AGAIN_S)
     assert leader.settle() == 0
     rig.clock.advance(11)
@@ -59,19 +59,19 @@ def test_who_comes_again_after_a_loss_is_a_new_start(rig: Rig):
     assert leader.settle() == 0, "late word of the first run says nothing of the next"
     again = rig.get_one(session)
     assert (again.id, again.attempt) == ("a", 1), "it goes before the others"
-    assert take_leave(rig.store, [again]).counted
+    assert take_permits(rig.store, [again]).counted
 
 
 def test_who_never_started_keeps_its_leave(rig: Rig):
     rated(rig, "a")
     first = rig.get_one(session := rig.node())
-    ((_, version),) = take_leave(rig.store, [first]).counted
-    give_leave_back(rig.store, "a", version)
+    ((_, version),) = take_permits(rig.store, [first]).counted
+    return_permit(rig.store, "a", version)
     rig.succeed(session, first, OutcomeKind.HANDED_BACK)
     again = rig.get_one(session)
-    assert take_leave(rig.store, [again]).counted
-    give_leave_back(rig.store, "a", version)
-    assert take_leave(rig.store, [again]).refused, "a late copy gives no second one"
+    assert take_permits(rig.store, [again]).counted
+    return_permit(rig.store, "a", version)
+    assert take_permits(rig.store, [again]).refused, "a late copy gives no second one"
 
 
 def test_what_starts_at_most_once_is_never_put_off(rig: Rig):
@@ -80,18 +80,18 @@ def test_what_starts_at_most_once_is_never_put_off(rig: Rig):
     found = rig.get_one(rig.node())
     rig.store.throttle("a", 30.0)
     leader.settle()
-    assert take_leave(rig.store, [found]).counted
+    assert take_permits(rig.store, [found]).counted
 
 
 def test_throttled_holds_what_was_let_in(rig: Rig):
     leader = rated(rig, *"abcde", rate=4)
     first, given = rig.get(session := rig.node(), 2)
-    take_leave(rig.store, [first])
+    take_permits(rig.store, [first])
     rig.store.throttle("a", 3.0)
     rig.succeed(session, first, OutcomeKind.SNOOZED, delay_s=3.0)
     leader.settle()
     assert [line_of(rig, one) for one in "cd"] == [f"{KEY}k"] * 2
-    assert take_leave(rig.store, [given]).refused
+    assert take_permits(rig.store, [given]).refused
     rig.clock.advance(4)
     assert leader.settle() == 2, "those that were taken back have not counted"
     assert [rig.state(one) for one in "cde"] == [S.READY, S.READY, S.WAITING]

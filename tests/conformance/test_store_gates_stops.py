@@ -11,7 +11,7 @@ from test_store_gates import Leader, limited, line_of
 from callboard.core.codec import decode
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv import admission as notes
-from callboard.core.kv.start_permits import take_leave
+from callboard.core.kv.start_permits import take_permits
 from callboard.core.kv.stops import order_stop, stopped
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.limits.key_spec import KeySpec, pack_about
@@ -49,9 +49,9 @@ def test_nothing_of_a_stopped_key_starts_until_its_time_whoever_leads(rig: Rig):
     leader = Leader(rig)
     leader.settle()
     runs, given = rig.get(session := rig.node(), 2)
-    assert take_leave(rig.store, [runs]).free
+    assert take_permits(rig.store, [runs]).free
     stop(rig, for_s=600)
-    assert take_leave(rig.store, [given]).refused, "at once, before any leader has heard of it"
+    assert take_permits(rig.store, [given]).refused, "at once, before any leader has heard of it"
     rig.succeed(session, given, OutcomeKind.SNOOZED, delay_s=AGAIN_S)
     rig.succeed(session, runs)
     assert leader.settle() == Leader(rig).settle() == 0

@@ -13,7 +13,7 @@ from test_store_gates import Leader, line_of
 from test_store_gates_stops import stop
 
 from callboard.core.codec import encode
-from callboard.core.kv.start_permits import hand_over, take_leave
+from callboard.core.kv.start_permits import hand_over, take_permits
 from callboard.core.limits.handover import Handover
 from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.permits import AGAIN_S, SUCCESSOR, USED
@@ -64,7 +64,7 @@ class Busy:
         self.rig.succeed(self.session, self.runs[job_id])
 
     def leave(self, job_id: str) -> str:
-        leave = take_leave(self.rig.store, [self.runs[job_id]])
+        leave = take_permits(self.rig.store, [self.runs[job_id]])
         return "starts" if leave.free else "waits" if leave.successors else "goes back"
 
 
@@ -141,7 +141,7 @@ def test_a_handover_is_told_though_its_notes_are_written_meanwhile(rig: Rig):
 def test_who_has_waited_in_vain_is_first_in_its_line_and_gets_no_successors(rig: Rig):
     busy = Busy(rig)
     late = [busy.runs[one] for one in "ef"]
-    assert len(take_leave(rig.store, late, {one.token for one in late}).refused) == 2
+    assert len(take_permits(rig.store, late, {one.token for one in late}).refused) == 2
     for one in late:
         rig.succeed(busy.session, one, OutcomeKind.SNOOZED, delay_s=AGAIN_S)
     assert busy.leader.settle() == 0

@@ -8,7 +8,7 @@ from storekit import BOOM, Rig, held, job
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv.runs import OF_A_JOB, put_steps
 from callboard.core.kv.values import Change, InList, Move
-from callboard.core.leader.unroutable import shelf_line
+from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.lifecycle import Event
 from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.wait_lists import KEY, TENANT
@@ -54,7 +54,7 @@ def test_shelves_and_those_that_run_alone_have_lines_of_their_own(rig: Rig):
     rig.shelve(session, rig.get_one(session))
     for _ in range(2):
         rig.succeed(session, rig.run_one(session), OutcomeKind.LOST, error=BOOM)
-    assert where(rig, "unknown") == (shelf_line("q", "app.work"), 0)
+    assert where(rig, "unknown") == (unroutable_list("q", "app.work"), 0)
     assert where(rig, "poison")[0] == f"{ALONE}q"
 
 

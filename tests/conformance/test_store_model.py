@@ -35,7 +35,7 @@ from storeplaces import PLACES, rigs
 
 from callboard.core.errors import QueueFull, SessionEnded, StaleEpoch, TermRefused
 from callboard.core.leader.session_cache import CachedSessions, merge
-from callboard.core.leader.unroutable import shelf_line
+from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.records import (
     Assignment,
     Completed,
@@ -184,7 +184,7 @@ class Acts(OperatorOperations, RuleBasedStateMachine):
     def shelf(self, draw: Draw) -> None:
         queues = [queue for queue in QUEUES if self.model.on_shelf(queue)]
         session, queue, count = self.session(draw), draw(st.sampled_from(queues * 3 + [*QUEUES])), draw(COUNTS)
-        plan = Plan(shelved=(RerouteAssignment(session, queue, queue, shelf_line(queue, "app.work"), count),))
+        plan = Plan(shelved=(RerouteAssignment(session, queue, queue, unroutable_list(queue, "app.work"), count),))
         expected = self.model.choose_shelf(session, queue, count)
         self.given(plan, session, expected, run=False)
         for one in expected:
@@ -335,7 +335,7 @@ class Acts(OperatorOperations, RuleBasedStateMachine):
         one = self.model.jobs.get(run.id)
         if kind is OutcomeKind.NOT_KNOWN and one is not None:
             kind = OutcomeKind.SNOOZED if one.losses >= 2 else kind
-        shelf = shelf_line("q" if one is None else one.new.queue, "app.work")
+        shelf = unroutable_list("q" if one is None else one.new.queue, "app.work")
         return Outcome(run, kind, delay_s, BOOM, draw(RESULTS), shelf=shelf)
 
     def finish_all(self, session: int, ends: Sequence[Outcome | Completed]) -> None:

@@ -29,7 +29,7 @@ BUGS: dict[str, tuple[Plant, Check]] = {
         replaced(Admission, "promote", lambda *_: []),
         partial(suite.test_a_key_that_was_not_handed_over_goes_to_the_oldest_successor, kind=OutcomeKind.FAILED)),
     "the giver keeps its leave": (
-        replaced(start_permits, "without_leave", lambda flags: flags),
+        replaced(start_permits, "without_permit", lambda flags: flags),
         suite.test_a_node_that_dies_after_a_handover_leaves_no_more_with_leave_than_the_key_lets),
     "those between keep theirs": (
         replaced(start_permits, "chains_of", lambda told: [(chain[0], chain[-1]) for chain in CHAINS(told)]),
@@ -41,7 +41,7 @@ BUGS: dict[str, tuple[Plant, Check]] = {
         replaced(start_permits, "_handing_over", lambda *told: HANDING_OVER(*told)._replace(expects=())),
         suite.test_a_handover_is_told_though_its_notes_are_written_meanwhile),
     "a stop leaves them waiting": (
-        replaced(stops, "without_leave", lambda flags: flags | USED),
+        replaced(stops, "without_permit", lambda flags: flags | USED),
         suite.test_a_stop_holds_for_successors_when_its_order_returns),
     "new numbers leave them waiting": (
         replaced(Admission, "stopped", lambda *_: set()),

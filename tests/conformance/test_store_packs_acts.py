@@ -13,7 +13,7 @@ from storekit import BOOM, Rig, held, ids, pools
 from storeplaces import memory_place, rigs
 
 from callboard.core.errors import QueueError
-from callboard.core.leader.unroutable import shelf_line
+from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.records import Held, JobState, NewJobs, Outcome, OutcomeKind, Progress, Token
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ class Scene:
             rig.store.purge(self.queue)
 
     def outcome(self, kind: OutcomeKind, one: Held, delay_s: float = 0.0) -> Outcome:
-        shelf = shelf_line(self.queue, "app.work") if kind is OutcomeKind.NOT_KNOWN else ""
+        shelf = unroutable_list(self.queue, "app.work") if kind is OutcomeKind.NOT_KNOWN else ""
         return Outcome(one, kind, delay_s, BOOM, b"result", shelf=shelf)
 
     def records(self) -> list[JobRecord]:

@@ -7,7 +7,7 @@ from packkit import check_counts, complete, drain, give, names, pack, push, push
 from storekit import BOOM, Rig, held, ids, job, pools
 from test_store_await import await_end
 
-from callboard.core.leader.unroutable import shelf_line
+from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.records import ListHead, Outcome, OutcomeKind, Released
 from callboard.core.storage.wait_lists import LATER, SHELF
 
@@ -125,7 +125,7 @@ def test_a_large_pack_that_is_due_keeps_no_other_queue_waiting(rig: Rig):
 
 def test_jobs_of_a_pack_wait_on_their_shelf_by_their_push(rig: Rig):
     job_ids = pushed(rig, 7)
-    session, line = rig.node(), shelf_line("q", "app.work")
+    session, line = rig.node(), unroutable_list("q", "app.work")
     taken = rig.get(session, 6)
     rig.shelve(session, *taken[3:], *taken[:2])
     check_counts(rig, job_ids, "ddRdddr")

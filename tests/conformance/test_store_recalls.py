@@ -14,7 +14,7 @@ from callboard.core.kv import debounce
 from callboard.core.kv.changes import read_changes
 from callboard.core.kv.cron import DEBOUNCED
 from callboard.core.kv.recalls import RECALL, recalls_for
-from callboard.core.kv.start_permits import take_leave
+from callboard.core.kv.start_permits import take_permits
 from callboard.core.kv.stops import stopped
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.messages import Done, PurgeQueue, PurgeTenant, StopKey
@@ -115,17 +115,17 @@ def test_a_stop_takes_back_a_job_that_waits_for_a_slot(rig: Rig, once):
     rig.store.push([*limited("a", at_most_once=once), *limited("other", keys=("x",))])
     (leader := Leader(rig)).settle()
     taken = rig.get(session := rig.node(), 2)
-    assert len(take_leave(rig.store, taken).free) == 2
+    assert len(take_permits(rig.store, taken).free) == 2
     assert act_on(rig.store, StopKey("k"), None, obeying(rig, session, taken)) == Done(1)
     assert (rig.state("a"), rig.state("other")) == (JobState.READY, JobState.RUNNING)
     again = rig.get_one(session)  # before the leader has heard of the stop
-    assert take_leave(rig.store, [again]).refused
+    assert take_permits(rig.store, [again]).refused
     rig.store.finish(session, [not_let_in(again)])
     leader.settle()
     assert (rig.state("a"), rig.record("a").attempts) == (JobState.WAITING, 0)
     act_on(rig.store, StopKey("k", stopped=False))
     leader.settle()
-    assert take_leave(rig.store, [rig.get_one(session)]).free
+    assert take_permits(rig.store, [rig.get_one(session)]).free
 
 
 @pytest.mark.parametrize("first_s", [None, 3_600])

@@ -12,7 +12,7 @@ from callboard.backends.result_files import result_files
 from callboard.core.errors import CodecError, StaleToken
 from callboard.core.execution.result import reference_in
 from callboard.core.kv import large_results
-from callboard.core.kv.large_results import LARGE, PART_BYTES, files_of, put_aside, whole
+from callboard.core.kv.large_results import LARGE, PART_BYTES, files_of, store_large, whole
 from callboard.core.kv.runs import DATA
 from callboard.core.kv.values import Change, Put
 from callboard.core.records import JobState
@@ -114,8 +114,8 @@ def test_large_steps_are_done_once_and_outlast_what_expires(days: Days):
 def test_a_later_write_takes_the_place_of_an_earlier_one(days: Days):
     days.queue.push(returns.bind(1))
     job, store = days.take(), days.rig.store
-    first = put_aside(store, (job.id, job.token), bytes(3 * PART_BYTES))
-    second = put_aside(store, (job.id, job.token), b"x" * 70_000)
+    first = store_large(store, (job.id, job.token), bytes(3 * PART_BYTES))
+    second = store_large(store, (job.id, job.token), b"x" * 70_000)
     assert (whole(store, second), notes(days), notes(days, LARGE)) == (b"x" * 70_000, 1, 1)
     with pytest.raises(callboard.ResultLost):
         whole(store, first)
@@ -134,7 +134,7 @@ def test_a_run_that_is_over_writes_nothing(days: Days):
     job = days.take()
     days.finish(days.execute(job))
     with pytest.raises(StaleToken):
-        put_aside(days.rig.store, (job.id, job.token), bytes(70_000))
+        store_large(days.rig.store, (job.id, job.token), bytes(70_000))
     assert days.result(job_id) == text(70_000)
 
 
@@ -178,7 +178,7 @@ def test_a_later_write_removes_the_file_of_an_earlier_one(days: Days, folder: Pa
     days.queue.push(returns.bind(1))
     job = days.take()
     for size in (70_000, 80_000):
-        reference = put_aside(days.rig.store, (job.id, job.token), bytes(size))
+        reference = store_large(days.rig.store, (job.id, job.token), bytes(size))
     assert (whole(days.rig.store, reference), len(list(folder.iterdir()))) == (bytes(80_000), 1)
 
 

@@ -10,7 +10,7 @@ from storekit import BOOM, Rig, ids, job
 from test_store_gates import Leader, limited
 
 from callboard.actors import workflows
-from callboard.core.kv.start_permits import take_leave
+from callboard.core.kv.start_permits import take_permits
 from callboard.core.kv.turns import job_with_turn
 from callboard.core.kv.values import Change
 from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
@@ -60,7 +60,7 @@ class Cluster:
 
     def allow_batches(self) -> None:
         self.leader.settle()
-        self.leader.gating._gates.serial.spare = {"q": 5}
+        self.leader.gating._admission.serial.spare = {"q": 5}
 
     def why(self, job_id: str):
         store = self.rig.store
@@ -145,14 +145,14 @@ def test_followers_that_return_keep_their_order_across_leaders(rig: Rig, cluster
     for _ in range(2):
         cluster.end(cluster.take())
     assert cluster.take() == "defg"
-    leave = take_leave(rig.store, [cluster.runs[one] for one in "defg"])
+    leave = take_permits(rig.store, [cluster.runs[one] for one in "defg"])
     assert (len(leave.free), [follows for *_, follows in leave.serial]) == (1, ["", "d", "e", "f"])
     assert "which job d has" in cluster.why("f").sentence
     cluster.end("d", OutcomeKind.FAILED, error=BOOM)
     assert job_with_turn(rig.store, "k") == "e"
     for one in "gfe":
         assert cluster.take() == ""
-        assert take_leave(rig.store, [cluster.runs[one]], {cluster.runs[one].token}).refused
+        assert take_permits(rig.store, [cluster.runs[one]], {cluster.runs[one].token}).refused
         cluster.end(one, OutcomeKind.SNOOZED, delay_s=AGAIN_S)
     cluster.elect()
     assert cluster.drain() == "e f g h"

@@ -10,7 +10,7 @@ from storekit import WAIT_S, Rig, claim, held, ids
 from callboard.actors.unroutable import with_needs
 from callboard.core.definitions.signature_compat import mark as mark_of
 from callboard.core.errors import StaleEpoch
-from callboard.core.leader.unroutable import digest, shelf_line, takes, unknown
+from callboard.core.leader.unroutable import digest, takes, unknown, unroutable_list
 from callboard.core.records import (
     Assignment,
     CancelResult,
@@ -27,7 +27,7 @@ from callboard.core.records import (
 from callboard.core.storage.key_fingerprints import UNSEALED, mark
 
 NAME = "app.work"
-SHELF = shelf_line("q", NAME)
+SHELF = unroutable_list("q", NAME)
 
 
 def check_nobody_else_is_given_it(rig: Rig) -> None:
@@ -68,8 +68,8 @@ def check_a_shelf_is_of_one_queue_and_one_name(rig: Rig) -> None:
     old = rig.node("old", "q", "r")
     rig.shelve(old, *rig.get(old, 3), *rig.get(old, 1, "r"))
     found = {(shelf.queue, shelf.name, shelf.line, shelf.jobs) for shelf in rig.store.shelves().shelves}
-    assert found == {("q", "one", shelf_line("q", "one"), 2), ("q", "two", shelf_line("q", "two"), 1),
-                     ("r", "one", shelf_line("r", "one"), 1)}
+    assert found == {("q", "one", unroutable_list("q", "one"), 2), ("q", "two", unroutable_list("q", "two"), 1),
+                     ("r", "one", unroutable_list("r", "one"), 1)}
     assert rig.unshelve(old, 5, "q", "none").assigned == {}
     assert rig.unshelve(old, 5, "q", "two").assigned == {old: 1}
     assert ids(rig.take(old)) == ["b"]
@@ -223,7 +223,7 @@ def test_a_job_that_was_not_opened_waits_for_who_has_its_key(rig: Rig):
     rig.push("a")
     needs = mark(b"new!")
     old = rig.node("old", known=(NAME, UNSEALED))
-    shelf = shelf_line("q", NAME, needs)
+    shelf = unroutable_list("q", NAME, needs)
     rig.store.finish(old, [Outcome(held(rig.get_one(old)), OutcomeKind.NOT_KNOWN, shelf=shelf)])
     new = rig.node("new", known=(NAME, needs))
     assert rig.store.shelves() == UnroutableJobs((UnroutableGroup("q", NAME, shelf, 1),), {
@@ -237,7 +237,7 @@ def test_one_of_the_jobs_tells_what_their_arguments_need(rig: Rig):
     """Where no node's function takes them; jobs on other shelves are not asked."""
     rig.store.push([NewJob(one, NAME, "q", b"\x81\xa1a\x81\xa8language\xa2en") for one in "abc"])
     old = rig.node("old", known=(NAME, mark_of(NAME, "order")))
-    needs = {name: shelf_line("q", NAME, mark_of(NAME, name)) for name in ("language", "other")}
+    needs = {name: unroutable_list("q", NAME, mark_of(NAME, name)) for name in ("language", "other")}
     first, second, third = rig.get(old, 3)
     rig.shelve(old, third)
     rig.store.finish(old, [Outcome(held(first), OutcomeKind.NOT_KNOWN, shelf=needs["language"]),

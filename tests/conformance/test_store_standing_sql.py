@@ -32,7 +32,7 @@ def check_a_new_leaders_wait_revives_no_order(rig: Rig) -> None:
     with standing.hearing(rig, session), pytest.MonkeyPatch.context() as patch:
         standing.leave(rig, session)
         rig.depose()
-        patch.setattr(orders.DirectDispatchStore, "_leave_orders", lambda *_: None)
+        patch.setattr(orders.DirectDispatchStore, "_store_dispatches", lambda *_: None)
         rig.look()
         standing.waits(rig)
 

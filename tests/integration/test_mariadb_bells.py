@@ -245,10 +245,11 @@ def test_who_rings_need_not_wait_for_who_listens(url: str, two, monkeypatch: pyt
 @pytest.mark.parametrize("kind", ["mariadb"])
 def test_bells_are_looked_for_where_the_server_cannot_wait(two, monkeypatch: pytest.MonkeyPatch):
     one, other = two
-    known = one._bells._ears._statements
-    monkeypatch.setattr(one._bells._ears, "_statements", {**known, "bells.wait": known["bells.wait"] + " NONSENSE"})
+    known = one._notifier._listener._statements
+    monkeypatch.setattr(one._notifier._listener, "_statements",
+                        {**known, "bells.wait": known["bells.wait"] + " NONSENSE"})
     ear = Ear(one, "leader")
-    eventually(lambda: one._bells._ears._polls_until_s, WAIT_S, "it tried")
+    eventually(lambda: one._notifier._listener._polls_until_s, WAIT_S, "it tried")
     for _ in range(3):
         other.ring("leader")
         assert ear.hears()
@@ -263,7 +264,7 @@ def test_a_push_rings_by_itself(two, monkeypatch: pytest.MonkeyPatch):
     ear = Ear(one, "leader")
     one.assign(epoch, Plan())
     one.assign(epoch, Plan())
-    monkeypatch.setattr(other._bells, "_start", lambda: None)
+    monkeypatch.setattr(other._notifier, "_start", lambda: None)
     assert other.push([job("a")]).rang is True
     assert ear.hears()
 
@@ -284,8 +285,8 @@ def test_the_commit_of_a_callers_own_transaction_is_heard(url: str, two, delay_s
 def test_the_connection_for_rings_is_closed_while_nobody_rings(two, monkeypatch):
     monkeypatch.setattr(notifier, "_REST_S", 0.05)
     one, other = two
-    made, connects = [], one._bells._connect
-    one._bells._connect = lambda answer_s: made.append(connects(answer_s)) or made[-1]
+    made, connects = [], one._notifier._connect
+    one._notifier._connect = lambda answer_s: made.append(connects(answer_s)) or made[-1]
     ear = Ear(other, "nodes")
     for _ in range(2):
         one.ring("nodes")

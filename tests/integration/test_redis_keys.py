@@ -15,7 +15,7 @@ from servers import shared
 
 from callboard.backends.store.redis import RedisStoreOptions, open_redis
 from callboard.core.errors import StoreError
-from callboard.core.leader.unroutable import shelf_line
+from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import (
     Assignment,
@@ -134,7 +134,7 @@ def test_nothing_stays_of_jobs_that_are_gone(scene: Scene, *, at_once: bool):
     store.cancel("stopped")
     scene.end(done, result=b"\x01", progress=(1.0, ""))
     scene.end(failed, OutcomeKind.FAILED, error=b"\x90")
-    scene.end(shelved, OutcomeKind.NOT_KNOWN, shelf=shelf_line("q", "app.work"))
+    scene.end(shelved, OutcomeKind.NOT_KNOWN, shelf=unroutable_list("q", "app.work"))
     scene.end(retried, OutcomeKind.RETRY, delay_s=5.0, error=b"\x90")
     scene.end(stopped, OutcomeKind.CANCELLED)
     assert store.purge("q") == 5

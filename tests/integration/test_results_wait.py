@@ -116,7 +116,7 @@ def test_who_is_cancelled_while_it_begins_to_listen_leaves_no_bell(bench):
 
     bench.store.listen = slow
     asyncio.run(give_up())  # its threads have ended then
-    assert bench.store._bells.topics() == set()
+    assert bench.store._notifier.topics() == set()
 
 
 @both

@@ -21,7 +21,7 @@ from callboard.backends.cluster.server.mariadb import MariadbCluster
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql import open_mariadb, open_postgresql
 from callboard.core.error_record import encode_error
-from callboard.core.leader.unroutable import shelf_line
+from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import (
     Assignment,
@@ -221,7 +221,7 @@ def test_jobs_from_shelves(counted):
         counted.push(4, queue)
         counted.store.assign(counted.epoch, Plan((Assignment(counted.sessions[0], "p", queue, 4),)))
         taken = counted.store.take(counted.sessions[0], ("q", "r"))
-        outcomes = [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.NOT_KNOWN, shelf=shelf_line(queue, name))
+        outcomes = [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.NOT_KNOWN, shelf=unroutable_list(queue, name))
                     for one in taken]
         assert counted.count(lambda outcomes=outcomes: counted.store.finish(counted.sessions[0], outcomes)) <= 2
     found = []
@@ -289,7 +289,7 @@ def proxied_cluster(request) -> Iterator[tuple[Any, Proxy]]:
     with (shared.redis_database() if kind == "redis" else shared.database(kind, lambda _url: None) as url,
           closing(Proxy(urlsplit(url).port)) as proxy, closing(CLUSTERS[kind](through(url, proxy.port))) as cluster):
         if kind == "mariadb":  # on a connection of their own, at a time of their own
-            cluster._acts._bells.ring = lambda _topic: None
+            cluster._acts._notifier.ring = lambda _topic: None
         yield cluster, proxy
 
 

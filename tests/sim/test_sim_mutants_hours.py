@@ -19,8 +19,8 @@ def a_closing_is_noticed_only_by_the_next_read(patch):
 
 
 def a_queue_with_hours_has_a_standing_order(patch):
-    orders = dispatcher.standing_orders
-    patch(dispatcher, "standing_orders", lambda survey, own, _but: orders(survey, own))
+    orders = dispatcher.direct_dispatches
+    patch(dispatcher, "direct_dispatches", lambda survey, own, _but: orders(survey, own))
 
 
 def a_queue_with_hours_has_a_head_start(patch):

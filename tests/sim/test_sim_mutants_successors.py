@@ -29,7 +29,7 @@ def rule_18_a_handover_is_not_told(patch):
 
 
 def rule_18_the_giver_keeps_its_leave(patch):
-    patch(start_permits, "without_leave", lambda flags: flags)
+    patch(start_permits, "without_permit", lambda flags: flags)
 
 
 def rule_19_the_leader_does_not_read_who_has_taken_over(patch):

@@ -14,7 +14,7 @@ import callboard
 from callboard.core.body import read_body
 from callboard.core.definitions.argument_fit import InnerCall, refused
 from callboard.core.definitions.signature_compat import in_words, is_need, mark, marks
-from callboard.core.leader.unroutable import DIGEST_CHARS, pack_known, shelf_line, unpack_known
+from callboard.core.leader.unroutable import DIGEST_CHARS, pack_known, unpack_known, unroutable_list
 from callboard.core.leader.unroutable_reason import awaited
 from callboard.core.records import JobRecord, JobState
 from callboard.core.registry import Registry
@@ -139,7 +139,7 @@ def test_a_waiting_job_tells_what_it_needs(pushed, here, more):
     except callboard.QueueError:
         return  # that form does not take them
     need = form(here).lacks(read_body(job.body))
-    line = shelf_line("q", "invoice", mark("invoice", need) if need else "")
+    line = unroutable_list("q", "invoice", mark("invoice", need) if need else "")
     record = JobRecord("a", "invoice", "q", JobState.DELAYED, 0, 0, 0, None, 0, 0, None, None, None, job.body, None,
                        line=line)
     assert awaited(record) == need

@@ -10,10 +10,10 @@ from callboard.core.leader.unroutable import (
     digest,
     missing,
     pack_known,
-    shelf_line,
     shelved,
     unknown,
     unpack_known,
+    unroutable_list,
     unshelve,
 )
 from callboard.core.records import (
@@ -36,7 +36,7 @@ def view(number, *, queue="q", slots=2, capacity=4, held=0, draining=False, isol
 
 
 def shelf(name="new", jobs=3, queue="q", *, paused=False):
-    return UnroutableGroup(queue, name, shelf_line(queue, name), jobs, paused)
+    return UnroutableGroup(queue, name, unroutable_list(queue, name), jobs, paused)
 
 
 def shelves(*found, **known):
@@ -57,7 +57,7 @@ def test_only_who_knows_the_name_gets_it():
     assert give(found, view(1)) == ({}, False)
     assert give(found, view(3)) == ({}, False), "of a session that registered nothing, nothing is known"
     plan, _ = unshelve(found, [view(2)], frozenset(), max_batch=100)
-    assert plan.shelved == (RerouteAssignment(SessionId(2), "q", "q", shelf_line("q", "new"), 3),)
+    assert plan.shelved == (RerouteAssignment(SessionId(2), "q", "q", unroutable_list("q", "new"), 3),)
 
 
 def test_only_who_serves_the_queue_and_is_open_gets_it():
@@ -79,7 +79,8 @@ def test_what_has_no_room_waits_and_is_looked_for_again():
 def test_two_shelves_share_one_room():
     found = shelves(shelf("a", 3), shelf("b", 3), s1=("a", "b"))
     plan, more = unshelve(found, [view(1)], frozenset(), max_batch=100)
-    assert [(one.line, one.jobs) for one in plan.shelved] == [(shelf_line("q", "a"), 3), (shelf_line("q", "b"), 1)]
+    assert [(one.line, one.jobs) for one in plan.shelved] == [(unroutable_list("q", "a"), 3),
+                                                              (unroutable_list("q", "b"), 1)]
     assert more
 
 
@@ -110,7 +111,7 @@ def test_a_shelf_that_nobody_can_empty_is_named():
 def test_what_is_sealed_goes_to_who_knows_it_and_has_its_key():
     """A shelf of jobs that only some nodes can open; a session that knows the name alone gets none."""
     needs = mark(b"new!")
-    found = UnroutableJobs((UnroutableGroup("q", "new", shelf_line("q", "new", needs), 3),), {
+    found = UnroutableJobs((UnroutableGroup("q", "new", unroutable_list("q", "new", needs), 3),), {
         SessionId(1): frozenset({digest("new"), UNSEALED, mark(b"old!")}),
         SessionId(2): frozenset({digest("new"), needs}), SessionId(3): frozenset({needs})})
     assert give(found, view(1), view(3)) == ({}, False)
@@ -128,8 +129,8 @@ def test_a_session_registers_its_keys_however_many_names_it_knows():
 
 def test_each_queue_and_name_has_a_shelf():
     assert not any(map(shelved, ["shelf", "/later", ""]))
-    assert shelved(shelf_line("q", "name"))
-    assert len({shelf_line("a", "b"), shelf_line("ab", ""), shelf_line("b", "a")}) == 3
+    assert shelved(unroutable_list("q", "name"))
+    assert len({unroutable_list("a", "b"), unroutable_list("ab", ""), unroutable_list("b", "a")}) == 3
 
 
 @given(st.sets(st.text(max_size=20).filter(lambda name: not is_mark(name)), max_size=20))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from callboard.core.kv.changes import DEPLOY, LEADER, Changed
-from callboard.core.monitoring.anomalies import Anomaly, Sort, trouble_at, troubles_in
+from callboard.core.monitoring.anomalies import Anomaly, Sort, anomalies_in, anomaly_at
 from callboard.core.monitoring.change_ranking import BACK_MS, LIKELY, suspects
 from callboard.core.monitoring.minutes import Waiting
 from callboard.core.monitoring.periods import HOUR, Period
@@ -27,7 +27,7 @@ def hour(at, before=None):
 
 
 def found(at, before=None):
-    return [(one.sort, one.first, one.last) for one in troubles_in(hour(at, before))]
+    return [(one.sort, one.first, one.last) for one in anomalies_in(hour(at, before))]
 
 
 @pytest.mark.parametrize(("at", "expected"), [
@@ -65,7 +65,7 @@ def test_a_job_that_runs_seldom_is_held_against_yesterday():
 
 def test_a_minute_has_the_gravest_that_goes_on_or_is_about_to_begin():
     period = hour(lambda m: step(0, 100) if 10 <= m < 20 else step(ready=max(0, (m - 44) * 330)))
-    troubles = [trouble_at(period, minute) for minute in (5, 7, 15, 25, 50, None)]
+    troubles = [anomaly_at(period, minute) for minute in (5, 7, 15, 25, 50, None)]
     assert [one and one.first for one in troubles] == [None, 10, 10, None, 45, 45]
 
 

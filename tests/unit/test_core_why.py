@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from callboard.core.error_record import encode_error
-from callboard.core.leader.unroutable import digest, shelf_line
+from callboard.core.leader.unroutable import digest, unroutable_list
 from callboard.core.monitoring.why import WaitContext, why
 from callboard.core.records import (
     ErrorRecord,
@@ -76,7 +76,7 @@ def test_a_ready_job_says_what_is_in_its_way(code, job, where, words):
     assert words in reason.sentence
 
 
-SHELVED = JOB._replace(state=JobState.DELAYED, due_ms=0, line=shelf_line("q", "app.work"))
+SHELVED = JOB._replace(state=JobState.DELAYED, due_ms=0, line=unroutable_list("q", "app.work"))
 
 
 @pytest.mark.parametrize(("code", "where", "words", "known"), [
@@ -105,7 +105,7 @@ NEW_KEY = mark(b"new!")
     ("known_elsewhere", NEW_KEY, (digest("app.work"), NEW_KEY), "lacks the payload key for job app.work; n1 does"),
 ])
 def test_a_job_that_a_node_could_not_open_says_who_can(code, needs, known, words):
-    job = SHELVED._replace(due_ms=0, line=shelf_line("q", "app.work", needs))
+    job = SHELVED._replace(due_ms=0, line=unroutable_list("q", "app.work", needs))
     reason = why(job, replace(around(session()), shelves=UnroutableJobs((), {SessionId(1): frozenset(known)})))
     assert reason.code == code
     assert words in reason.sentence

@@ -46,7 +46,7 @@ def say(lab, word, fails=0):
 
 def flush():
     steps = steps_of_run(current_job())
-    steps.until_back(steps.stream.flush)
+    steps.with_retries(steps.stream.flush)
 
 
 def test_each_piece_is_shown_once_over_retries_fallbacks_and_sleeps(lab):

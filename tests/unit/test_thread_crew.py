@@ -9,7 +9,7 @@ import pytest
 from kit import eventually
 
 from callboard.backends.executors import thread_wakeup as module
-from callboard.backends.executors.thread_wakeup import QUICK_JOBS_MIN, QUICK_NS, ThreadWakeup, silent_bell
+from callboard.backends.executors.thread_wakeup import QUICK_JOBS_MIN, QUICK_NS, ThreadWakeup, no_subscription
 
 
 @pytest.fixture
@@ -22,7 +22,7 @@ def child(monkeypatch):
         return made.now_ns
 
     def rests(number):
-        made.crew.rest(silent_bell())
+        made.crew.rest(no_subscription())
         made.awake.append(number)
 
     monkeypatch.setattr(module, "boot_ns", now_ns)

@@ -22,7 +22,7 @@ from callboard.core.error_record import (
 from callboard.core.errors import CodecError
 from callboard.core.execution.outcome import QueueDefaults, outcome_of, with_pause
 from callboard.core.execution.runs import EndKind, RunEnd
-from callboard.core.leader.unroutable import shelf_line
+from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.records import Backoff, ErrorRecord, Held, Outcome, OutcomeKind, Step, TakenJob, Token
 
 TOKEN = Token(3, 14)
@@ -214,7 +214,7 @@ def test_what_ended_an_at_most_once_job_from_outside_is_a_loss_and_what_an_opera
 def test_arguments_that_do_not_fit_wait_for_a_node_that_takes_them(once):
     unfit, needs = job(3)._replace(at_most_once=once), mark("work", "language")
     assert verdict(EndKind.RAISED, unfit, error=BOOM, permanent=True, result=needs.encode()) == Outcome(
-        HELD, OutcomeKind.NOT_KNOWN, shelf=shelf_line(unfit.queue, unfit.name, needs))
+        HELD, OutcomeKind.NOT_KNOWN, shelf=unroutable_list(unfit.queue, unfit.name, needs))
 
 
 @pytest.mark.parametrize("step", list(Step))
@@ -222,7 +222,7 @@ def test_arguments_that_do_not_fit_wait_for_a_node_that_takes_them(once):
 def test_what_the_app_does_not_define_is_put_on_its_shelf_uncharged(step, once):
     unknown = job(3, step=step)._replace(at_most_once=once, losses=1)
     assert verdict(EndKind.UNKNOWN_JOB, unknown) == Outcome(
-        HELD, OutcomeKind.NOT_KNOWN, shelf=shelf_line(unknown.queue, unknown.name))
+        HELD, OutcomeKind.NOT_KNOWN, shelf=unroutable_list(unknown.queue, unknown.name))
 
 
 def test_what_must_run_alone_and_the_app_does_not_define_comes_again_after_a_while():

@@ -67,7 +67,7 @@ class ConsulCluster(ClusterBase):
         self._members = Members(client)
         self._bus = Bus(self._keys)
         self._follower = Follower(self, "callboard-consul-cluster", poll_s=POLL_S)
-        self._bells = ConsulNotifier(bells, self._follower.ring)
+        self._notifier = ConsulNotifier(bells, self._follower.ring)
         self._own: dict[str, _Own] = {}
         self._lock = threading.Lock()
 
@@ -200,7 +200,7 @@ class ConsulCluster(ClusterBase):
 
     def watch(self, callback: Callable[[], None]) -> Subscription:
         """Call back when leadership or membership may have changed, and once soon."""
-        self._bells.listen(f"health/service/{self._members.service}", ("filter", 'Service.ID == "-"'))
+        self._notifier.listen(f"health/service/{self._members.service}", ("filter", 'Service.ID == "-"'))
         return super().watch(callback)
 
     # Broadcast
@@ -223,14 +223,14 @@ class ConsulCluster(ClusterBase):
         return (term.number if term is not None else 0, self._members.version()), None
 
     def _listen(self) -> None:
-        self._bells.listen(f"kv/{self._keys.root}state/", ("recurse", ""))
+        self._notifier.listen(f"kv/{self._keys.root}state/", ("recurse", ""))
 
     def close(self) -> None:
         """Close connections and end the threads; harmless when repeated."""
         self._spare.close()
         self._leases.close()
         self._members.close()
-        self._bells.close()
+        self._notifier.close()
         self._follower.close()
         self._client.close()
         self._renewals.close()

@@ -58,7 +58,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         self._follower = Follower(self, "callboard-etcd-cluster", POLL_S)
         watched = [ask.watch(self._term_key, prefix=False), ask.watch(self._nodes, prefix=True),
                    ask.watch(self._sent, prefix=False)]
-        self._bells = EtcdNotifier(hearing, watched, self._follower.ring)
+        self._notifier = EtcdNotifier(hearing, watched, self._follower.ring)
 
     @property
     def characteristics(self) -> Characteristics:
@@ -203,7 +203,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         self._act(do=[ask.delete(kv.key) for kv in old])
 
     def _listen(self) -> None:
-        self._bells.listen()
+        self._notifier.listen()
 
     def _newest(self) -> int:
         return self._act(do=[ask.get(self._sent)]).revision
@@ -231,7 +231,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
 
     def close(self) -> None:
         """Close connections and end the threads; harmless when repeated."""
-        self._bells.close()
+        self._notifier.close()
         self._follower.close()
         for client in (self._hearing, self._renewals, self._client):
             client.close()

@@ -39,7 +39,7 @@ class _Link(Link, PostgresqlStore):
         self._database.get_ready = lambda _connection: None  # key-value entries use no sequence
         self._database.silent_s = timeout_s
         watch = _WATCH.replace(PREFIX, named(prefix, address.schema))
-        self._bells.watch = lambda connection, _topics: dict(connection.run(watch).fetchall())
+        self._notifier.watch = lambda connection, _topics: dict(connection.run(watch).fetchall())
 
 
 class PostgresqlCluster(ServerCluster):

@@ -156,7 +156,7 @@ class Scheduler:
     async def _drive(self) -> None:
         try:
             if not self._memory.is_read:
-                await self._state.until_back_async(self._memory.read)
+                await self._state.with_retries_async(self._memory.read)
             self._state.load()
             while not self._unwound:
                 await settle()
@@ -193,7 +193,7 @@ class Scheduler:
         if self._new:
             await self._prepare()
         elif self._is_time_to_poll():
-            await self._state.until_back_async(partial(self._waits.poll, [turn.wait for turn in self._waiting]))
+            await self._state.with_retries_async(partial(self._waits.poll, [turn.wait for turn in self._waiting]))
             self._sort_waiting()
         elif self._ready:
             is_live, rank, _, _ = self._ready[0]
@@ -215,7 +215,7 @@ class Scheduler:
     async def _prepare(self) -> None:
         turns, self._new = [turn for turn in self._new if not turn.is_over], []
         if waits := [turn.wait for turn in turns if not isinstance(turn.wait, StepCall) or turn.wait.may_block]:
-            await self._state.until_back_async(partial(self._waits.prepare, waits))
+            await self._state.with_retries_async(partial(self._waits.prepare, waits))
             if not self._waiting:
                 self._polled_s = self._loop.time()
         self._sort(turns)
@@ -268,9 +268,9 @@ class Scheduler:
             wait = outcome.wait
             try:
                 if not isinstance(wait, StepCall):
-                    await self._state.until_back_async(partial(self._waits.take, wait))
+                    await self._state.with_retries_async(partial(self._waits.take, wait))
                 elif outcome.is_live or wait.is_large:
-                    await self._state.until_back_async(partial(wait.take, self._waits.seen))
+                    await self._state.with_retries_async(partial(wait.take, self._waits.seen))
                 else:  # a replay needs no thread
                     wait.take(self._waits.seen)
             except (StaleToken, StoreUnavailable):
@@ -292,7 +292,7 @@ class Scheduler:
         if turns:
             self._state.commit([turn.wait.name for turn in turns])
         if self._memory.is_dirty:
-            await self._state.until_back_async(self._memory.write)
+            await self._state.with_retries_async(self._memory.write)
         for turn in turns:
             if not turn.is_over:
                 turn.future.set_result(None)
@@ -376,7 +376,7 @@ class Scheduler:
             if not waits or self._is_busy(to_sleep=True):
                 return False
             deadlines = await self._store_deadlines()
-            await self._state.until_back_async(partial(self._waits.announce, waits, deadlines))
+            await self._state.with_retries_async(partial(self._waits.announce, waits, deadlines))
             self._sort_waiting()
             if self._ready or self._starts or self._changed.is_set() or self._is_busy(to_sleep=True):
                 return True
@@ -395,7 +395,7 @@ class Scheduler:
 
     async def _store_deadlines(self) -> list[Awaited]:
         if any(one.until_ms is None for one in self._named_timeouts()):
-            await self._state.until_back_async(partial(self._waits.poll, []))
+            await self._state.with_retries_async(partial(self._waits.poll, []))
         now_ms, deadlines = self._waits.seen.now_ms, list[Awaited]()
         for timeout in self._named_timeouts():
             timeout.until_ms = self._deadline_ms(timeout, now_ms)

@@ -80,12 +80,12 @@ class JobSteps(RunState):
                 if step.may_block:
                     self._waits.block(step)
                 self.commit(step.retrying)
-                self.until_back(self.memory.write)
+                self.with_retries(self.memory.write)
                 before = None if self.entity is None else self.entity.snapshot()
                 step.attempt()
                 if self.entity is not None and self.entity.snapshot() != before:
                     self.refuse(_STATE_IN_STEP.format(name))
-            self.until_back(partial(step.take, self._waits.seen))
+            self.with_retries(partial(step.take, self._waits.seen))
             return step.result()
 
     async def acall(self, name: str, function: Callable[..., Any], args: Sequence[Any],
@@ -103,11 +103,11 @@ class JobSteps(RunState):
                         await scheduler.turn(step, is_live=True)
                 return step.result()
             while not step.has_outcome:  # the step around it has the turn
-                await self.until_back_async(step.restore)
+                await self.with_retries_async(step.restore)
                 self.commit(step.retrying)
-                await self.until_back_async(self.memory.write)
+                await self.with_retries_async(self.memory.write)
                 await step.attempt_async()
-            await self.until_back_async(partial(step.take, self._waits.seen))
+            await self.with_retries_async(partial(step.take, self._waits.seen))
             return step.result()
 
     def stored(self, name: str) -> Any:
@@ -116,7 +116,7 @@ class JobSteps(RunState):
 
         self.load()
         data = self.memory.find(name)
-        return None if data is None else decode_result(self.until_back(partial(whole_result, data)))
+        return None if data is None else decode_result(self.with_retries(partial(whole_result, data)))
 
     # Waits
 
@@ -128,7 +128,7 @@ class JobSteps(RunState):
     def _block(self, wait: Wait) -> Any:
         self.load()
         self._waits.block(wait)
-        self.until_back(partial(self._waits.take, wait))
+        self.with_retries(partial(self._waits.take, wait))
         return wait.result()
 
     def wait_async(self, verb: Verb, name: str, *args: Any) -> Coroutine[Any, Any, Any]:
@@ -163,17 +163,17 @@ class JobSteps(RunState):
         """See `Steps`."""
         stream = self._stream()
         if stream.is_full:
-            self.until_back(stream.flush)
+            self.with_retries(stream.flush)
         if self._add_piece(stream, value):
-            self.until_back(stream.flush)
+            self.with_retries(stream.flush)
 
     async def aemit(self, value: object) -> None:
         """See `Steps`."""
         stream = self._stream()
         if stream.is_full:
-            await self.until_back_async(stream.flush)
+            await self.with_retries_async(stream.flush)
         if self._add_piece(stream, value):
-            await self.until_back_async(stream.flush)
+            await self.with_retries_async(stream.flush)
 
     def _stream(self) -> StreamWriter:
         if self._process != os.getpid():
@@ -210,7 +210,7 @@ class JobSteps(RunState):
         """See `Steps`."""
         if (step := self.running_step()) is not None:
             self.refuse(_STATE_IN_STEP.format(step.name))
-        return (self.entity or self.until_back(self.load_state)).value
+        return (self.entity or self.with_retries(self.load_state)).value
 
     # The job's workflow
 
@@ -225,14 +225,14 @@ class JobSteps(RunState):
         """See `Additions`."""
         self.load()
         self.commit()  # adding jobs acts on the outcomes seen so far
-        self.until_back(self.memory.write)
+        self.with_retries(self.memory.write)
         found = self.memory.find(ADDED + name)
         return None if found is None else found[1:]
 
     def note_added(self, name: str, data: bytes) -> None:
         """See `Additions`."""
         self.memory.add(ADDED + name, b"+" + data)
-        self.until_back(self.memory.write)
+        self.with_retries(self.memory.write)
 
     # The end of the run
 
@@ -250,14 +250,14 @@ class JobSteps(RunState):
     def returned(self, result: Callable[[], bytes | None] | None) -> None:
         """End a run whose function has returned. `result` encodes that; None for a `failed()` hook."""
         if self._writes_at_return:
-            self.until_back(partial(self._complete, result))
+            self.with_retries(partial(self._complete, result))
 
     async def areturned(self, result: Callable[[], bytes | None] | None) -> None:
         """Do as `returned` for an async job, and cancel what it has left pending."""
         if self._schedulers:
             await self._scheduler().close(finish_steps=False)
         if self._writes_at_return:
-            await self.until_back_async(partial(self._complete, result))
+            await self.with_retries_async(partial(self._complete, result))
 
     @property
     def _writes_at_return(self) -> bool:
@@ -280,7 +280,7 @@ class JobSteps(RunState):
         with suppress(Exception):  # the job's own error is reported, and `undone` names what is not stored
             if not _at_limit(error):
                 self._let_threads_end()
-                self.until_back(self._write_last)
+                self.with_retries(self._write_last)
         if self._is_dirty:
             last = threading.Thread(target=self._write_if_possible, daemon=True)
             last.start()
@@ -298,7 +298,7 @@ class JobSteps(RunState):
             if not _at_limit(error):
                 if self.threads:
                     await asyncio.to_thread(self._let_threads_end)
-                await self.until_back_async(self._write_last)
+                await self.with_retries_async(self._write_last)
         if self._is_dirty:
             await asyncio.wait([asyncio.ensure_future(asyncio.to_thread(self._write_if_possible))], timeout=_LAST_S)
 
@@ -371,10 +371,11 @@ def steps_at_end(context: JobContext) -> JobSteps | None:
 
 
 def result_aside(context: JobContext, data: bytes) -> bytes:
-    """Store a large result, waiting for an unavailable store, and return its reference. Raises as `put_aside`."""
-    from callboard.core.kv.large_results import put_aside  # noqa: PLC0415 - few results are large
+    """Store a large result, waiting for an unavailable store, and return its reference. Raises as `store_large`."""
+    from callboard.core.kv.large_results import store_large  # noqa: PLC0415 - few results are large
 
-    return steps_of_run(context).until_back(lambda: put_aside(store_of_jobs(), (context.job_id, context.token), data))
+    return steps_of_run(context).with_retries(lambda: store_large(store_of_jobs(), (context.job_id, context.token),
+                                                                  data))
 
 
 def throttle(job_id: str, after_s: float) -> None:

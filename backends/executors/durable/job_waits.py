@@ -47,7 +47,7 @@ class JobWaits:
 
     def block(self, wait: Wait) -> None:
         """Return if the wait is over, else raise Asleep."""
-        ask = self._state.until_back
+        ask = self._state.with_retries
         with self._lock:
             ask(partial(self.prepare, [wait]))
             if self.rank(wait) is None and self._state.sleeping is None:

@@ -169,7 +169,7 @@ class RunState:
 
     def load(self) -> None:
         """Read the job's memory, once."""
-        self.until_back(self.memory.read)
+        self.with_retries(self.memory.read)
         if self.memory.refusal:
             self.refuse(self.memory.refusal)
         if self.memory.stream_head and self.stream is None:
@@ -282,7 +282,7 @@ class RunState:
 
     # The store
 
-    def until_back(self, ask: Callable[[], T]) -> T:
+    def with_retries(self, ask: Callable[[], T]) -> T:
         """Call the store, and retry until the job's time limit while it is unavailable. In an event loop, try once."""
         while True:
             try:
@@ -292,8 +292,8 @@ class RunState:
                     raise
             time.sleep(_PAUSE_S)  # nothing signals that a server is back
 
-    async def until_back_async(self, ask: Callable[[], T]) -> T:
-        """Do as `until_back` without blocking the event loop, and hold no thread between tries."""
+    async def with_retries_async(self, ask: Callable[[], T]) -> T:
+        """Do as `with_retries` without blocking the event loop, and hold no thread between tries."""
         from asyncio import sleep, to_thread  # noqa: PLC0415 - async jobs only
 
         while True:

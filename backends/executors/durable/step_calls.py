@@ -148,20 +148,20 @@ class StepCall(Checkpoint):
 
     def _transact(self) -> Any:
         transaction = self._transaction()
-        self.state.until_back(transaction.prepare)
+        self.state.with_retries(transaction.prepare)
         if transaction.committed is None:
             with transaction.current():
                 self._call()
-            self.state.until_back(transaction.settle)
+            self.state.with_retries(transaction.settle)
         return transaction.outcome()
 
     async def _transact_async(self) -> bytes:
         transaction = self._transaction()
-        await self.state.until_back_async(transaction.prepare)
+        await self.state.with_retries_async(transaction.prepare)
         if transaction.committed is None:
             with transaction.current():
                 await self._call_async()
-            await self.state.until_back_async(transaction.settle)
+            await self.state.with_retries_async(transaction.settle)
         return transaction.outcome()
 
     def _call(self) -> Any:

@@ -197,7 +197,7 @@ class StepMemory:
             with self._lock:
                 new, also = dict(self._new), list(self._with)
             for name in [name for name, data in new.items() if _is_large(name, data)]:
-                self._put_aside(name, new)
+                self._store_large(name, new)
             if not new:  # another thread's write had it
                 return
             if self.before_write is not None:
@@ -242,12 +242,12 @@ class StepMemory:
         put = put_saga(self._job_id, SAGA_CHECK_MS, RETURNED) if returned else put_saga(self._job_id, 0, b"")
         store_of_jobs().note([Change([put], run=self.run, rings=[] if returned else [TOPIC])])
 
-    def _put_aside(self, name: str, new: dict[str, bytes]) -> None:
+    def _store_large(self, name: str, new: dict[str, bytes]) -> None:
         """Store a large result separately, and replace it by a reference. A failure does not block other steps."""
-        from callboard.core.kv.large_results import put_aside  # noqa: PLC0415 - for such steps alone
+        from callboard.core.kv.large_results import store_large  # noqa: PLC0415 - for such steps alone
 
         try:
-            new[name] = put_aside(store_of_jobs(), self.run, new[name], name)
+            new[name] = store_large(store_of_jobs(), self.run, new[name], name)
         except (StoreUnavailable, StaleToken, TimeLimitExceeded):
             raise
         except QueueError as error:

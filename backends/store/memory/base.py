@@ -39,8 +39,8 @@ class MemoryBase:
         self._clock = clock
         self._anchor = drop_anchor("", clock.boot_s(), clock.wall_s())
         self._max_jobs = max_jobs
-        self._bells = Notifier("callboard-memory-bells")
-        self._table = Table(aging_s, retention, lambda topic: self._bells.ring(topic))  # noqa: PLW0108 - simulations replace the notifier
+        self._notifier = Notifier("callboard-memory-bells")
+        self._table = Table(aging_s, retention, lambda topic: self._notifier.ring(topic))  # noqa: PLW0108 - simulations replace the notifier
         self._closed = False
 
     def _now_ms(self) -> int:
@@ -78,12 +78,12 @@ class MemoryBase:
             if (queue := table.queues.get(name)) is not None and queue.refuses(count):
                 raise QueueFull(f"queue {name} may have {queue.limits.max_depth:,} jobs waiting, and {count:,} more "
                                 "don't fit; push again later, or raise its max_depth")
-        listened = self._bells.topics() if orders and table.waiting and may_be_given(tuple(new.values())) else ()
+        listened = self._notifier.topics() if orders and table.waiting and may_be_given(tuple(new.values())) else ()
         for job in new.values():
             taker = taker_of(table, job.queue, now_ms, listened) if listened else None
             row = table.insert(job, now_ms)
             if taker is not None:
-                self._bells.ring(hand(table, row, taker, now_ms))
+                self._notifier.ring(hand(table, row, taker, now_ms))
         return PushReceipt(tuple(ids), len(new), self._wake_leader(table))
 
     def _wake_leader(self, table: Table, *, room: bool = False) -> bool:
@@ -100,14 +100,14 @@ class MemoryBase:
         if not fresh and not (room and any(queue.has_waiting() for queue in table.queues.values())):
             return False
         table.waiting = False
-        self._bells.ring("leader")
+        self._notifier.ring("leader")
         return True
 
     def _stop(self, row: JobRow) -> None:
         """Ask the node of a running job to stop it."""
         row.cancel_asked = True
-        self._bells.ring(f"session-{row.session}")
-        self._bells.ring("nodes")  # the node's Heartbeat listens, and passes on which jobs to stop
+        self._notifier.ring(f"session-{row.session}")
+        self._notifier.ring("nodes")  # the node's Heartbeat listens, and passes on which jobs to stop
 
     def _end(self, table: Table, session: SessionId, reason: str) -> Released:
         row = table.sessions.get(session)
@@ -115,7 +115,7 @@ class MemoryBase:
             return Released(0, 0)
         released = table.end(row, self._now_ms(), reason)
         self._wake_leader(table, room=True)
-        self._bells.ring(f"session-{session}")
+        self._notifier.ring(f"session-{session}")
         return released
 
 

@@ -69,7 +69,7 @@ class KvOperations(MemoryBase):
                 for told in change.tells:
                     table.tell(*told)
                 for topic in change.rings:
-                    self._bells.ring(topic)
+                    self._notifier.ring(topic)
             ready = self._move(table, held, facts)
             if epoch is None:
                 self._wake_leader(table)

@@ -123,7 +123,7 @@ class NodeOperations(MemoryBase):
             for job in given:
                 callback(job)
 
-        return self._bells.listen(given_topic(session, pool), tell)
+        return self._notifier.listen(given_topic(session, pool), tell)
 
     def finish(self, session: SessionId, outcomes: Sequence[Outcome | Completed]) -> FinishReceipt:
         """Apply outcomes whose token matches, each at most once; the others are stale."""

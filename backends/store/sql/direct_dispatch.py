@@ -97,7 +97,7 @@ class DirectDispatchStore(SqlStore):
         if session in self._hearing and self._hears():
             tx.do("standing.heard", tx.now_ms, session)
 
-    def _leave_orders(self, tx: Tx, epoch: Epoch, orders: Sequence[DirectDispatch]) -> None:
+    def _store_dispatches(self, tx: Tx, epoch: Epoch, orders: Sequence[DirectDispatch]) -> None:
         tx.do("standing.clear", tx.array([order.queue for order in orders]))
         tx.many("standing.leave", [
             (_SEPARATOR.join(map(str, (epoch.number, order.session, order.most, order.pool))), order.queue)

@@ -76,7 +76,7 @@ class MariadbNotifier:
 
     def _begin(self) -> None:
         self._sender = secrets.token_hex(8)
-        self._ears = Listener(self._connect, self._statements, self._here, self._sender, callers=self._callers)
+        self._listener = Listener(self._connect, self._statements, self._here, self._sender, callers=self._callers)
         self._changed = threading.Condition()
         self._to_ring: set[str] = set()
         self._thread: threading.Thread | None = None
@@ -87,11 +87,11 @@ class MariadbNotifier:
         near: Subscription | None = None
         with suppress(StoreUnavailable):  # no safe directory for sockets, so only the table is used
             near = self._near.listen(topic, callback)
-        self._ears.start()
+        self._listener.start()
         with self._changed:
             self._start()
             self._changed.notify_all()
-        self._ears.wait_for(topic, self._wait_s)
+        self._listener.wait_for(topic, self._wait_s)
         return _Handle(self, topic, here, near)
 
     def ring(self, topic: str) -> None:
@@ -108,34 +108,35 @@ class MariadbNotifier:
         """Notify listeners in this process and on this machine."""
         self._near.ring(topic)
         self._here.ring(topic)
-        self._ears.mark_active()
+        self._listener.mark_active()
 
     def ringing(self, *topics: str) -> str:
         """Return the SQL that notifies other machines, for callers that already have a connection."""
-        rows = Listed(Many((key_of(topic), secrets.randbits(63), "" if topic == self._ears.own else self._sender, _NOW))
+        rows = Listed(Many((key_of(topic), secrets.randbits(63), "" if topic == self._listener.own else self._sender,
+                            _NOW))
                       for topic in sorted(topics, key=key_of))  # InnoDB locks them in this order
         return statement(self._statements["bells.ring"]).filled((rows,))
 
     def hears(self) -> bool:
         """Return True if notifications from the server are being received."""
-        return self._ears.hears
+        return self._listener.hears
 
     def forget(self, topic: str) -> None:
         """Record that a subscription has closed."""
-        self._ears.forget(topic)
+        self._listener.forget(topic)
 
     def close(self) -> None:
         """Stop sending and receiving notifications."""
-        self._ears.end()
+        self._listener.end()
         with self._changed:
             self._closed = True
-            if self._ears.started:
-                self._to_ring.add(self._ears.own)  # ends the server-side wait
+            if self._listener.started:
+                self._to_ring.add(self._listener.own)  # ends the server-side wait
             self._changed.notify_all()
             thread = self._thread
         if thread is not None and thread is not threading.current_thread():
             thread.join(timeout=5.0)
-        self._ears.join()
+        self._listener.join()
         self._near.close()
         self._here.close()
 
@@ -188,14 +189,14 @@ class MariadbNotifier:
         new, to_ring = self._next()
         if new:
             keys = Many(key_of(topic) for topic in new)
-            self._ears.know(new, connection.run(self._statements["bells.rung"], (keys,)).fetchall())
-            to_ring.append(self._ears.own)  # restart the listener's wait with the new topics
+            self._listener.know(new, connection.run(self._statements["bells.rung"], (keys,)).fetchall())
+            to_ring.append(self._listener.own)  # restart the listener's wait with the new topics
         if to_ring:
             # Also while closing: a leader may just have resigned.
             self._send_or_keep(connection, to_ring)
 
     def _has_work(self) -> bool:
-        return bool(self._closed or self._to_ring or self._ears.new())
+        return bool(self._closed or self._to_ring or self._listener.new())
 
     def _has_work_within(self, wait_s: float | None) -> bool:
         with self._changed:
@@ -205,7 +206,7 @@ class MariadbNotifier:
         """Return the newly subscribed topics, and take those to notify."""
         with self._changed:
             to_ring, self._to_ring = sorted(self._to_ring), set()
-        return self._ears.new(), to_ring
+        return self._listener.new(), to_ring
 
     def _send_or_keep(self, connection: MariadbConnection, topics: Sequence[str]) -> None:
         """Send notifications. If the connection has died, keep them for the next one."""
@@ -235,14 +236,14 @@ class _Handle:
 
     def __init__(self, bells: MariadbNotifier, topic: str, here: SubscriptionHandle, near: Subscription | None) -> None:
         """Remember what to close."""
-        self._bells: MariadbNotifier | None = bells
+        self._notifier: MariadbNotifier | None = bells
         self._topic = topic
         self._here = here
         self._near = near
 
     def close(self) -> None:
         """Unsubscribe. Idempotent."""
-        bells, self._bells = self._bells, None
+        bells, self._notifier = self._notifier, None
         if bells is not None:
             self._here.close()
             if self._near is not None:
