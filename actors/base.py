@@ -152,7 +152,7 @@ class Actor(pykka.ThreadingActor):
         }
 
     def __init__(self, name: str, parts: Parts) -> None:
-        """Keep the name and the parts; nothing here may fail."""
+        """Store the name and the node's components. This must not fail."""
         super().__init__()
         self.name = name
         self.parts = parts

@@ -251,7 +251,7 @@ class Commands:
     """A node's command handler."""
 
     def __init__(self, parts: Parts) -> None:
-        """Keep the parts."""
+        """Store the node's components."""
         self._parts = parts
         self._aside: IoThread | None = None
         self._closed = threading.Event()

@@ -128,7 +128,7 @@ class PoolState:
 
 
 class Left(NamedTuple):
-    """Jobs whose ends the store has not confirmed yet."""
+    """Jobs whose outcomes the store has not confirmed yet."""
 
     held: dict[Token, TakenJob]
     outcomes: list[Outcome]

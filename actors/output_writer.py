@@ -33,7 +33,7 @@ _TELL_S: Final = 60.0
 
 @dataclass(slots=True)
 class _Waiting:
-    """The lines of one job."""
+    """One job's output lines that are not stored yet."""
 
     lines: list[output.Line] = field(default_factory=list[output.Line])
     earlier: int = 0

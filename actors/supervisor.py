@@ -81,7 +81,7 @@ class Supervisor(Actor):
         """Start all actors."""
         for name, make in self._makers.items():
             self.parts.restarts[name] = 0
-            make(False)  # noqa: FBT003 - the makers' one argument
+            make(False)  # noqa: FBT003 - the factory's only argument
         self.emit("supervisor.started", actors=sorted(self._makers))
 
     def on_failure(self, exception_type: type[BaseException] | None, exception_value: BaseException | None,
@@ -121,7 +121,7 @@ class Supervisor(Actor):
 
     def _restart(self, name: str) -> None:
         self.parts.restarts[name] += 1
-        self._makers[name](True)  # noqa: FBT003 - the makers' one argument
+        self._makers[name](True)  # noqa: FBT003 - the factory's only argument
         self.emit("supervisor.restarted", restarted=name, times=self.parts.restarts[name])
 
     # Stopping: resign and hold, then wait for the Workers, then close the session, then end
@@ -189,7 +189,7 @@ class Supervisor(Actor):
         self.parts.exit_node(code, reason)
 
 
-def _start_worker(name: str, parts: Parts, pool: PoolConfig, again: bool) -> None:  # noqa: FBT001 - as the other makers
+def _start_worker(name: str, parts: Parts, pool: PoolConfig, again: bool) -> None:  # noqa: FBT001 - same signature as the other factories
     start_actor(Worker, name, parts, parts.adjusted.get(name, pool), restarted=again)
 
 

@@ -31,8 +31,8 @@ class File(NamedTuple):
     """The file from which an address was read.
 
     Attributes:
-        name: for messages.
-        read: the address that is there now; raises QueueError.
+        name: The name shown in messages.
+        read: Returns the current address. Raises QueueError.
     """
 
     name: str

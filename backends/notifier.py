@@ -137,5 +137,5 @@ class SubscriptionHandle:
         self._key = key
 
     def close(self) -> None:
-        """Stop calling back. Harmless when repeated."""
+        """Stop calling back. Idempotent."""
         self._notifier.forget(self._topic, self._key)

@@ -60,7 +60,7 @@ class SocketNotifier:
         """Call a non-blocking callback from the listener thread on each notification of a topic.
 
         Raises:
-            StoreUnavailable: Raised when the user has no directory for sockets that is safe.
+            StoreUnavailable: The user has no directory for sockets that is safe.
         """
         with self._lock:
             if self._listener is None:
@@ -124,7 +124,7 @@ class SocketSubscription:
         self._listener = ears
 
     def close(self) -> None:
-        """Stop calling back. Harmless when repeated."""
+        """Stop calling back. Idempotent."""
         self._listener.drop(self)
 
 

@@ -213,7 +213,7 @@ def _packed_one(job: str, name: str, value: Any, annotation: Any) -> tuple[Any, 
         return value, "", _NOTHING
     if isinstance(why, Unserialisable):  # it is nested too deeply
         raise Unserialisable(f"job {job!r}: {name}{why.message.removeprefix('it')}", job=job)
-    from callboard.core.definitions.typed_values import as_itself, to_plain  # noqa: PLC0415 - for such values alone
+    from callboard.core.definitions.typed_values import as_itself, to_plain  # noqa: PLC0415 - only needed for such values
 
     if annotation is not None:
         try:

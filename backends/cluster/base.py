@@ -54,7 +54,7 @@ class ClusterBase(ABC):
         self._unregister(key_of(boot_id, "boot id"))
 
     def acquire_lock(self, key: str, holder: str, ttl_s: float) -> LockToken | None:
-        """Take a lock for at most ttl_s; its holder gets the same lock again, for ttl_s from now."""
+        """Acquire a lock for at most ttl_s. If the holder calls again, the lock is renewed for ttl_s."""
         return self._acquire_lock(key_of(key), key_of(holder, "lock holder"),
                                   ttl_of(ttl_s, "the lock's ttl", LOCK_TTL_MAX_S))
 
@@ -90,7 +90,7 @@ class ClusterBase(ABC):
         self._listen()
         return self._follower.subscribe(callback, self._newest())
 
-    def _listen(self) -> None:  # noqa: B027 - some have none
+    def _listen(self) -> None:  # noqa: B027 - optional for subclasses
         """Start receiving other processes' notifications, if the backend has them. Called repeatedly."""
 
     @abstractmethod
@@ -134,7 +134,7 @@ def too_many_locks() -> ClusterUnavailable:
 
 @contextmanager
 def guarded(place: Literal["in", "on"] = "in") -> Generator[None]:
-    """Raise a store's errors as the cluster's, which is `in` a database or `on` a server."""
+    """Convert store errors to cluster errors. `place` is the message's word: "in" a database, "on" a server."""
     try:
         yield
     except (StoreUnavailable, StoreError) as error:

@@ -16,14 +16,14 @@ if TYPE_CHECKING:
 TTL_MIN_S: Final = 0.05
 NODES_MAX: Final = 1_000
 LOCKS_MAX: Final = 10_000
-"""Live locks of one cluster; a backend that counts them refuses one more."""
+"""The maximum live locks per cluster, in backends that count them."""
 
 
 def ttl_of(value: float, what: str, limit_s: float = LEASE_TTL_MAX_S) -> float:
     """Validate a TTL of 0.05 to `limit_s` seconds.
 
     Raises:
-        InvalidArgument: Raised when it is anything else.
+        InvalidArgument: It is anything else.
     """
     if not TTL_MIN_S <= value <= limit_s:
         raise InvalidArgument(f"{what} must be {TTL_MIN_S} to {limit_s:,.0f} seconds, not {value!r}")
@@ -34,7 +34,7 @@ def key_of(value: str, what: str = "lock key") -> str:
     """Validate a key of 1 to 255 printable Unicode characters.
 
     Raises:
-        InvalidArgument: Raised when it is anything else.
+        InvalidArgument: It is anything else.
     """
     return text(value, what, KEY_MAX)
 
@@ -43,7 +43,7 @@ def message_of(value: bytes) -> bytes:
     """Validate a broadcast of at most 64 KiB.
 
     Raises:
-        PayloadTooLarge: Raised when it is longer.
+        PayloadTooLarge: It is longer.
     """
     if len(value) > BROADCAST_MAX_BYTES:
         raise PayloadTooLarge(f"a broadcast is at most {BROADCAST_MAX_BYTES:,} bytes, this one has {len(value):,}; "

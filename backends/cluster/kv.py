@@ -352,7 +352,7 @@ class KvCluster(ClusterBase):
             began_s = time.monotonic()
             yield
             most_s = min((time.monotonic() - began_s) * min((1 << tried) - 1, _PAUSE_TRIES), _PAUSE_MAX_S)
-            time.sleep(random.uniform(0.0, most_s))  # noqa: S311 - jitter, no secret
+            time.sleep(random.uniform(0.0, most_s))  # noqa: S311 - jitter, not cryptography
 
     # Errors
 

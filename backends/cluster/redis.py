@@ -35,7 +35,7 @@ class _Kv(RedisStore):
     def apart(self) -> Self:
         """Return a copy that uses the connection reserved for heartbeats."""
         other = copy(self)
-        other._client = self._beats  # noqa: SLF001 - of this class
+        other._client = self._beats  # noqa: SLF001 - same class
         return other
 
 
@@ -69,7 +69,7 @@ class RedisCluster(KvCluster):
         self._follower.hear(self._store.listen)
 
     def close(self) -> None:
-        """Close connections and end the threads; harmless when repeated."""
+        """Close connections and end the threads. Idempotent."""
         self._follower.close()
         self._closed = True
         self._store.close()
@@ -79,8 +79,8 @@ def open_redis_cluster(url: str, timeout_s: float = TIMEOUT_S) -> RedisCluster:
     """Open the cluster on a Redis server, creating it if necessary.
 
     Args:
-        url: see `callboard.backends.store.redis.address.parse_address`.
-        timeout_s: how long connecting, and each answer, may take.
+        url: See `callboard.backends.store.redis.address.parse_address`.
+        timeout_s: How long connecting, and each answer, may take.
 
     Raises:
         InvalidArgument: The address is not a valid Redis address.

@@ -60,14 +60,14 @@ class SqliteCluster(KvCluster):
         """Open the file; create it where needed.
 
         Args:
-            path: the job store's file; its directory must exist.
-            clock: None is the machine's.
-            timeout_s: how long a call may wait for its turn to write, and again for other processes.
-            machine: names this boot of the machine; None asks the kernel.
-            prefix: what the tables' names begin with, as the job store's.
+            path: The job store's file; its directory must exist.
+            clock: The clock; None uses the system's.
+            timeout_s: How long a call may wait for its turn to write, and again for other processes.
+            machine: An id for this boot of the machine; None reads it from the kernel.
+            prefix: The prefix of the table names, the same as the job store's.
 
         Raises:
-            ClusterUnavailable: Raised when the file can't be opened, or is locked, full or read-only.
+            ClusterUnavailable: The file can't be opened, or is locked, full or read-only.
         """
         options = SqlStoreOptions(busy_s=timeout_s, table_prefix=prefix)
         with guarded(), ExitStack() as opened:
@@ -101,7 +101,7 @@ class SqliteCluster(KvCluster):
             _LOG.warning("no notifications between processes, changes are seen by polling: %s", error)
 
     def close(self) -> None:
-        """Close connections and end the thread; harmless when repeated."""
+        """Close connections and end the thread. Idempotent."""
         self._follower.close()
         self._closed = True
         self._store.close()

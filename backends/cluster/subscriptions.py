@@ -53,7 +53,7 @@ class Following:
         self._follower = follower
 
     def close(self) -> None:
-        """Stop calling back. Harmless when repeated."""
+        """Stop calling back. Idempotent."""
         self.closed = True
         self._follower.forget(self)
 

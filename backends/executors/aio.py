@@ -43,7 +43,7 @@ class AsyncRunner:
     def run(self, awaitable: Awaitable[Any], context: Context | None = None) -> Any:
         """Run an awaitable in this context, or in a copy of the caller's, and return its result.
 
-        Raises what it raises, or TimeLimitExceeded where `cancel` stopped it.
+        Propagates its exception, or raises TimeLimitExceeded if `cancel` stopped it.
         """
         import asyncio  # noqa: PLC0415 - costs 40 ms, and most apps have no async job
 
@@ -80,8 +80,8 @@ class AsyncRunner:
         """Stop what is awaited, from a signal handler or another thread.
 
         Args:
-            message: of the TimeLimitExceeded.
-            only_waiting: do nothing while the job's own code is being executed; for a signal handler, in its thread.
+            message: The message of the TimeLimitExceeded.
+            only_waiting: Do nothing while the job's own code is executing. For a signal handler in the job's thread.
 
         Returns:
             True if a cancellation was requested.

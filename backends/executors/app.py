@@ -22,7 +22,7 @@ def import_app(app: Sequence[str], path: Sequence[str]) -> None:
 
     Args:
         app: "package.module" or "path/to/script.py".
-        path: folders to look in behind the working directory and this interpreter's own.
+        path: Folders to look in behind the working directory and this interpreter's own.
     """
     here = os.getcwd()  # noqa: PTH109 - pathlib is a tenth of what a template imports, and needed for scripts alone
     if here not in sys.path:
@@ -40,7 +40,7 @@ def import_app(app: Sequence[str], path: Sequence[str]) -> None:
 
 
 def _run_script(path: str, name: str) -> None:
-    from importlib.util import module_from_spec, spec_from_file_location  # noqa: PLC0415 - for scripts alone
+    from importlib.util import module_from_spec, spec_from_file_location  # noqa: PLC0415 - only needed for scripts
     from pathlib import Path  # noqa: PLC0415 - as above
 
     file = Path(path)

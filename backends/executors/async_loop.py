@@ -211,7 +211,7 @@ class AsyncChild(ChildBase):
             enter_job(run)
             try:
                 raised = await self._guarded(slot, index, run, context)
-            except BaseException as error:  # noqa: BLE001 - user code may raise while an exception is judged
+            except BaseException as error:  # noqa: BLE001 - user code may raise while an exception is classified
                 raised = unjudged(error)
             self._end(slot, batch, index, self.finish(run, raised), now_ns)
         except Exception:  # noqa: BLE001 - the job's own errors were handled above
@@ -258,7 +258,7 @@ class AsyncChild(ChildBase):
                 return result
             if result is not None and hasattr(result, "__await__") and (large := run.keep_small(await result)):
                 await asyncio.to_thread(run.keep_large, large)
-        except BaseException as error:  # noqa: BLE001 - whatever user code raises is an end of the job
+        except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
             if self.forked:
                 self.leave_fork(error)
             if slot.displaced and isinstance(error, asyncio.CancelledError):
@@ -286,7 +286,7 @@ class AsyncChild(ChildBase):
                 slot.target.disarm()
                 self.tidy_loops(run.token)
                 surroundings.after_job()
-        except BaseException as error:  # noqa: BLE001 - the limit may strike while an exception is judged
+        except BaseException as error:  # noqa: BLE001 - the time limit may expire while an exception is classified
             slot.target.disarm()
             return unjudged(error)
 
@@ -295,7 +295,7 @@ class AsyncChild(ChildBase):
             slot.target.arm(index)
             self.memory.begin(slot.at)
             result = context.copy().run(self._called if self.around is None else self._called_within, run)
-        except BaseException as error:  # noqa: BLE001 - whatever user code raises is an end of the job
+        except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
             if self.forked:
                 self.leave_fork(error)
             return self.runs.judge(run, limit_behind(error))

@@ -67,7 +67,7 @@ class ChildSettings(NamedTuple):
 
     Attributes:
         kind: process, thread or asyncio.
-        memory_max_bytes: limit of its data.
+        memory_max_bytes: The limit of the process's data size.
     """
 
     kind: str
@@ -274,7 +274,7 @@ class ChildBase:
                 memory.ring[index & MASK] = RETURNED
                 return
             ending = Ending(EndKind.COMPLETED, result=ending)
-        memory.ring[index & MASK] = REPORTED  # first: once the node has the frame, the place may be another job's
+        memory.ring[index & MASK] = REPORTED  # first: once the node has the frame, it may reuse the position
         self.channel.send(frame(FromChild.END, index, int(ending.kind), ending.error, ending.permanent,
                                 ending.retry_after_s, ending.snooze_s, duration_ns / NS, ending.result))
 

@@ -33,7 +33,7 @@ LOST_NODE: Final = 70
 def lose_node() -> NoReturn:
     """Exit because the node is gone or unreachable. Never returns."""
     if not LINUX:  # else its template kills what it leaves
-        from callboard.backends.system.families import end_own_family  # noqa: PLC0415 - for such systems alone
+        from callboard.backends.system.families import end_own_family  # noqa: PLC0415 - only needed for such systems
 
         end_own_family()
     os._exit(LOST_NODE)
@@ -101,14 +101,14 @@ class _Lines:
         self.whose: dict[str, Any] = {}  # a job's outcome may overtake its lines, and then its token is unknown
         self.window_s = 0
         self.reports = 0
-        self.newest: dict[str, Any] | None = None  # progress that waits until the second is over
+        self.newest: dict[str, Any] | None = None  # the latest progress, held back until the next second
 
 
 class Output:
     """The capture of jobs' output, which splits it into lines and sends each with its job's token.
 
     Attributes:
-        lone: gives the one job that runs here, where there is only one; for threads that a job started.
+        lone: Returns the running job if there is exactly one. Used for threads that a job started.
     """
 
     def __init__(self) -> None:

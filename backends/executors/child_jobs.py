@@ -95,7 +95,7 @@ class ChildJobs:
     def room(self, jobs: int) -> int:
         """Advance `next` to a free position, and return how many of `jobs` fit from there."""
         pieces = self._pieces
-        while pieces[self.next & MASK] is not None:  # a long job keeps its place while the ring goes round
+        while pieces[self.next & MASK] is not None:  # a long job keeps its position while the ring wraps around
             self.next += 1
         if jobs == 1:
             return 1
@@ -156,7 +156,7 @@ class ChildJobs:
             if piece is not None:
                 if piece.jobs > 1 and (same := _SAME(states, at, (piece.first & MASK) + piece.jobs)):
                     stop = same.end()
-                    if pieces[at:stop].count(piece) < stop - at:  # some are another's by now
+                    if pieces[at:stop].count(piece) < stop - at:  # some belong to other jobs by now
                         stop = next(one for one in range(at, stop) if pieces[one] is not piece)
                 yield piece.first & ~MASK | at, piece, stop - at
             at = states.find(state, stop)

@@ -53,7 +53,7 @@ async def in_database_thread(function: Callable[[], Any]) -> Any:
         from asgiref.sync import sync_to_async  # noqa: PLC0415 - as above
 
         return await sync_to_async(function)()
-    from asyncio import to_thread  # noqa: PLC0415 - who awaits this has it
+    from asyncio import to_thread  # noqa: PLC0415 - already loaded by the caller
 
     return await to_thread(function)
 

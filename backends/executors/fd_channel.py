@@ -1,4 +1,4 @@
-"""Frames with file descriptors, between a node and its template."""
+"""Frames with file descriptors, between a node and its fork server."""
 
 from __future__ import annotations
 

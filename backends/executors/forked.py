@@ -25,12 +25,12 @@ def run_child(fds: list[int], ident: int, settings: ChildSettings, output: Outpu
     """Run as a child until it exits. Never returns.
 
     Args:
-        fds: socket, shared memory, stdout, stderr, the node's sign that it stops; taken over.
-        ident: what it and its descendants are marked with.
-        settings: from the node.
-        output: whose streams are sys.stdout and sys.stderr already.
-        template: pid of the parent.
-        inherited: what the parent's import left open.
+        fds: The socket, shared memory, stdout, stderr and the node's stop signal. This takes ownership of them.
+        ident: The marker that identifies the process and its descendants.
+        settings: The settings sent by the node.
+        output: The output capture, already installed as sys.stdout and sys.stderr.
+        template: The pid of the parent, the fork server.
+        inherited: The connections that the parent's import of the app left open.
     """
     with contextlib.suppress(PermissionError):  # it leads a session already: it was not forked but executed
         os.setsid()

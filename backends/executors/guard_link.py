@@ -29,12 +29,12 @@ class Guard:
     """One guard process. Except for `wait`, call its methods in the I/O thread, or after that has ended.
 
     Attributes:
-        link: the child.
+        link: The link to the guarded child.
     """
 
     def __init__(self, process: subprocess.Popen[bytes], channel: FdChannel, outputs: Sequence[RawOutput],
                  link: ChildLink, pump: IoLoop, clock: Clock) -> None:
-        """Take all this over from the template."""
+        """Take over these resources from the fork server."""
         self.link = link
         self._process = process
         self._channel = channel
@@ -99,7 +99,7 @@ class Guard:
             signal_pidfd(self.link.pidfd, number)
 
     def stop(self) -> None:
-        """Have it end, with all that it guards."""
+        """Stop the guard and all processes that it guards."""
         with suppress(OSError):
             self._channel.sock.shutdown(socket.SHUT_WR)
 

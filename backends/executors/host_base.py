@@ -25,7 +25,7 @@ _TICK_S: Final = 0.25
 
 
 class _Crowded(AppImportFailed):
-    """The system gives no process or thread for the import. No setting is wrong, so another start may succeed."""
+    """The system refused a process or thread for the import. The settings are valid, so a retry may succeed."""
 
     exit_code = 1
 
@@ -40,10 +40,10 @@ class HostBase:
     """The part of an ExecutorHost that does not depend on how its children are made.
 
     Args:
-        app: modules ("package.module") or scripts ("path/file.py") that define the jobs.
+        app: Modules ("package.module") or scripts ("path/file.py") that define the jobs.
         kind: "process", "thread" or "asyncio": what each pool's children are.
         options: numbers.
-        clock: boot_s must be that of `callboard.backends.system`, as children read it themselves.
+        clock: Its boot_s must be that of `callboard.backends.system`, which children read directly.
     """
 
     def __init__(self, app: tuple[str, ...], kind: Kind, options: ExecutorOptions, clock: Clock) -> None:

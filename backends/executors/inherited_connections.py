@@ -39,7 +39,7 @@ class Inherited:
         """Close the connections of known libraries. The template calls this after importing the app.
 
         Args:
-            own: descriptors of the executor itself.
+            own: Descriptors of the executor itself.
 
         Returns:
             The addresses and SQLite files of connections that children will still share.

@@ -33,7 +33,7 @@ class Timer:
         self.call: Callable[[], None] | None = call
 
     def cancel(self) -> None:
-        """Do not call. Harmless when repeated."""
+        """Cancel the call. Idempotent."""
         self.call = None
 
 

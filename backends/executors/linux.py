@@ -153,9 +153,9 @@ def kill_tree(pid: int, ident: int, keep: set[int]) -> set[int]:
     such as sudo. They are not waited for.
 
     Args:
-        pid: the child.
-        ident: what it marked itself with.
-        keep: the other children of this process.
+        pid: The child's pid.
+        ident: The marker that identifies it and its descendants.
+        keep: The other children of this process.
     """
     until_s = time.monotonic() + _DEATH_MAX_S
     left, _ = _left_by(pid, ident, keep)  # before the kill, while parent links still show its descendants

@@ -27,7 +27,7 @@ def forget_running() -> bool:
     Playwright's sync API leaves one, unless it is stopped: in a greenlet, which comes back when Python collects it.
     """
     events = imported("asyncio.events")
-    if events is None or events._get_running_loop() is None:  # noqa: SLF001 - the public one raises, and nobody else asks for less
+    if events is None or events._get_running_loop() is None:  # noqa: SLF001 - the public function raises if no loop runs
         return False
     events._set_running_loop(None)  # noqa: SLF001 - made for those who write loops
     return True
@@ -39,7 +39,7 @@ def forget_closed() -> None:
     local = None if events is None else getattr(events._event_loop_policy, "_local", None)  # noqa: SLF001 - see below
     if local is None or (local._loop is None and not getattr(local, "_set_called", False)):  # noqa: SLF001 - see below
         return
-    if local._loop is None or local._loop.is_closed():  # noqa: SLF001 - Python's own way back there is a new process
+    if local._loop is None or local._loop.is_closed():  # noqa: SLF001 - no public API resets this state
         local._loop, local._set_called = None, False  # noqa: SLF001 - as above
 
 

@@ -96,8 +96,8 @@ class PoolContext:
     """A pool's shared state, all guarded by `lock`.
 
     Attributes:
-        links: all children that have not been dealt with after their death.
-        lease_ns: no job starts after this instant of CLOCK_BOOTTIME.
+        links: All children that have not been dealt with after their death.
+        lease_ns: No job starts after this instant of CLOCK_BOOTTIME.
     """
 
     def __init__(self, host: ForkingHost, look: Callable[[Sequence[ChildLink]], None]) -> None:

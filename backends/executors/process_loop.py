@@ -40,7 +40,7 @@ class ProcessChild(ChildBase):
         self.channel.nudge = self._post
         signal.signal(SOFT_SIGNAL, self._on_signal)
         self.ready()
-        while not self.spoilt:  # else its programs go with it, and its jobs to another one
+        while not self.spoilt:  # else it exits with its subprocesses, and another child gets its jobs
             frames = self.receive(wait=False)
             if not frames:
                 self.account.say()

@@ -82,7 +82,7 @@ class ProcessState:
         for name, watch in _LATE.items():
             if name in sys.modules and name not in self._watched:
                 if (module := imported(name)) is None:
-                    self._modules = 0  # look again, though no further module may come
+                    self._modules = 0  # check again, even if no further module is imported
                     continue
                 self._watched.add(name)
                 undo = watch(self, module)

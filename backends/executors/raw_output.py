@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 _READ_BYTES: Final = 64 << 10
 _READS_MAX: Final = 16
-"""Reads in one turn: 1 MiB."""
+"""The maximum reads per turn, 1 MiB in total."""
 _REST_S: Final = 0.010
 """The pause after a pipe floods, which limits the node's time on it to a few per cent."""
 _LAST_S: Final = 0.5

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 RING: Final = 4_096
-"""Jobs that a child may hold, and more: a power of two."""
+"""The ring buffer's size: a power of two above the number of jobs that a child may hold."""
 MASK: Final = RING - 1
 LEASE: Final = 0
 REVOKED: Final = 1
@@ -59,8 +59,8 @@ class SharedState:
     """Both sides' view of one child's memory.
 
     Attributes:
-        words: the 64-bit words.
-        ring: one SlotState byte a job, at its index modulo RING.
+        words: The 64-bit words.
+        ring: One SlotState byte a job, at its index modulo RING.
     """
 
     def __init__(self, place: int | str) -> None:
@@ -71,7 +71,7 @@ class SharedState:
         self.ring = whole[_WORDS * 8 : _CELLS_AT]
 
     def close(self) -> None:
-        """Unmap. Harmless when repeated."""
+        """Unmap. Idempotent."""
         self.words.release()
         self.ring.release()
         try:
@@ -115,9 +115,9 @@ class ChildFiles(NamedTuple):
     """The socket, shared memory and pipes between a node and one child.
 
     Attributes:
-        sock, memory, stdout, stderr: the node's ends.
-        child_sock: the child's end of the socket; None: it has that already.
-        child_fds: all that a forked child gets: socket, memory, stdout, stderr.
+        sock, memory, stdout, stderr: The node's ends.
+        child_sock: The child's end of the socket; None: it has that already.
+        child_fds: All that a forked child gets: socket, memory, stdout, stderr.
     """
 
     sock: socket.socket

@@ -29,10 +29,10 @@ class Slot:
     """One slot of a process child or a thread child.
 
     Attributes:
-        at: where its words are in the shared memory.
-        run: the job that it runs now.
-        target: armed around user code.
-        pauses: it is to take no further job for now.
+        at: The offset of the slot's words in shared memory.
+        run: The running job.
+        target: The interrupt target, armed while user code runs.
+        pauses: True while the slot must not start another job.
     """
 
     def __init__(self, child: ChildBase, number: int, aio: AsyncRunner, tidy: Callable[[Run], None]) -> None:
@@ -96,14 +96,14 @@ class Slot:
             try:
                 target.armed = index
                 copy_context().run(self._user_code, run)
-            except BaseException as error:  # noqa: BLE001 - whatever user code raises is an end of the job
+            except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
                 self._child.leave_if_forked(error)
                 raised = self._child.runs.judge(run, limit_behind(error))
             finally:
                 target.armed = 0
                 if target.asked:
                     target.disarm()
-        except BaseException as error:  # noqa: BLE001 - the limit may strike while an exception is judged
+        except BaseException as error:  # noqa: BLE001 - the time limit may expire while an exception is classified
             target.disarm()
             raised = unjudged(error)
         if any_left():

@@ -114,7 +114,7 @@ class SpawnHost(HostBase):
         self._born(link).family.kill()
 
     def signal(self, link: ChildLink, number: int) -> None:
-        """See ForkingHost. On Windows a byte says it, as there are no signals between processes."""
+        """See ForkingHost. Windows has no signals between processes, so a byte is sent instead."""
         born = self._born(link)
         if not born.family.signal(number):
             born.send(INTERRUPTS)
@@ -140,7 +140,7 @@ class SpawnHost(HostBase):
             try:
                 born = SpawnedProcess(self, self._families, self._said)
                 self._await(born)
-            except RuntimeError as error:  # the system gives no further thread
+            except RuntimeError as error:  # the system refused another thread
                 raise OSError(errno.EAGAIN, in_words(error)) from error
             self._alive.add(born)
         if self._shown:

@@ -36,7 +36,7 @@ _LOOKS_MIN: Final = 2
 
 
 class StatementInterrupted(TimeLimitExceeded, KeyboardInterrupt):
-    """Raised within psycopg, which knows what to do at Ctrl-C: it cancels the statement, and stays fit for use."""
+    """Raised inside psycopg, which treats it as Ctrl-C: it cancels the statement and keeps the connection usable."""
 
 
 def interrupt_statements(token: Token, wait_s: float = 0) -> type[TimeLimitExceeded]:
@@ -142,7 +142,7 @@ def _cancel_mysql(connection: Any) -> None:
     The whole connection ends: its transaction would outlive the statement, and PyMySQL drops one that is interrupted.
     """
     other = copy.copy(connection)
-    other._sock = other._rfile = other._result = None  # noqa: SLF001 - those are the first one's
+    other._sock = other._rfile = other._result = None  # noqa: SLF001 - these belong to the original
     other.connect()
     try:
         other.query(f"KILL {connection.thread_id():d}")

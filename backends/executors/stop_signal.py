@@ -32,7 +32,7 @@ class NodeStopSignal:
             self._waker.ring()
 
     def close(self) -> None:
-        """Give the descriptor back, if it was made here. Harmless when repeated, also by two threads at once."""
+        """Close the descriptor if it was created here. Idempotent and thread-safe."""
         if self._waker is not None:
             self._waker.close()
 

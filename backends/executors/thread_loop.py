@@ -53,9 +53,9 @@ class ThreadChild(ChildBase):
                     return
 
     def _resize(self, slots: int) -> None:
-        """Start threads, or let as many end as they come free.
+        """Start threads, or let surplus threads exit as they become idle.
 
-        Those that were to end stay when they are needed again, so no slot's number is beyond what the node reads.
+        Threads marked to exit are reused if needed again, so slot numbers stay in the range that the node reads.
         """
         limit_own_memory(self.settings.memory_max_bytes, slots)
         with self._lock:

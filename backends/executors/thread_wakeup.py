@@ -44,7 +44,7 @@ class ThreadWakeup:
         self._lock = threading.Lock()
         self._resting: list[threading.Lock] = []
         self._called = False
-        self._seen = (0, 0)  # the next index, and when it was that
+        self._seen = (0, 0)  # the next index, and when it was observed
         self._nap = no_subscription()
 
     def call(self) -> None:

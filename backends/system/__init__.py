@@ -67,7 +67,7 @@ limit_own_memory: Final = _own.limit_own_memory
 signal_self: Final = _family.signal_self
 outlast_console: Final = _family.outlast_console
 fence: Final[Callable[[], object] | None] = _own.FENCE
-"""Orders what this thread has stored before what it loads next; None: `global_barrier` does it for all."""
+"""A store-load memory fence for this thread; None if `global_barrier` covers all threads."""
 global_barrier: Final = _own.global_barrier
 
 # Users and files ------------------------------------------------------------------------------------------------------

@@ -116,7 +116,7 @@ def open_pidfd(pid: int) -> int:
     """Return a descriptor that becomes readable when the process exits.
 
     Raises:
-        OSError: Raised when there is no such process, or the system has no such descriptors (Linux before 5.3).
+        OSError: There is no such process, or the system has no such descriptors (Linux before 5.3).
     """
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
@@ -142,7 +142,7 @@ def input_until_end() -> Iterator[bytes]:
 
 def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
     """Return the membarrier calls that register a process and issue a barrier (0 on success), or None."""
-    import ctypes  # noqa: PLC0415 - for nodes alone
+    import ctypes  # noqa: PLC0415 - only needed for nodes
 
     number = _MEMBARRIER.get(os.uname().machine, -1)
     call = partial(ctypes.CDLL(None, use_errno=True).syscall, number)
@@ -154,7 +154,7 @@ def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
 
 def _ask_kernel(number: int, *arguments: int) -> int:
     """Make a system call that this Python was built without. Raises OSError."""
-    import ctypes  # noqa: PLC0415 - for such Pythons alone
+    import ctypes  # noqa: PLC0415 - only needed for such Pythons
 
     result = int(ctypes.CDLL(None, use_errno=True).syscall(*map(ctypes.c_long, (number, *arguments))))
     if result < 0:
@@ -187,7 +187,7 @@ def new_memory(size: int) -> int:
 def _memory_file(name: str) -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)
-    import ctypes  # noqa: PLC0415 - for such Pythons alone
+    import ctypes  # noqa: PLC0415 - only needed for such Pythons
 
     with suppress(AttributeError):  # a C library of before 2018
         if (fd := int(ctypes.CDLL(None).memfd_create(name.encode(), _CLOEXEC))) >= 0:

@@ -66,7 +66,7 @@ def raise_file_limit() -> int:
 
     Children get the previous limit back, because jobs may call select(), which fails on descriptors from 1,024 on.
     """
-    import resource  # noqa: PLC0415 - for nodes alone
+    import resource  # noqa: PLC0415 - only needed for nodes
 
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     for enough in _FILES_ENOUGH:
@@ -97,7 +97,7 @@ def user_name(number: int) -> str:
 @contextmanager
 def locked_folder(folder: Path) -> Generator[None]:
     """Hold an exclusive inter-process lock on a folder. Raises OSError."""
-    import fcntl  # noqa: PLC0415 - for nodes alone
+    import fcntl  # noqa: PLC0415 - only needed for nodes
 
     lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
@@ -151,8 +151,8 @@ def input_of(parent: int, *its_end: int) -> Iterator[bytes]:
     """Yield standard input until it ends or the parent exits. A fork of the parent may hold the pipe open.
 
     Args:
-        parent: its pid.
-        its_end: a descriptor that can be read once it has ended, where there is one.
+        parent: The parent's pid.
+        its_end: A descriptor that can be read once it has ended, where there is one.
     """
     while True:
         ready = readable(None if its_end else PARENT_LOOK_S, 0, *its_end)

@@ -74,7 +74,7 @@ class Family:
     """One child, and all that it starts.
 
     Attributes:
-        handed: what the child needs to know of its socket and its memory.
+        handed: The details that the child needs to attach to its socket and shared memory.
     """
 
     def __init__(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: int) -> None:

@@ -57,7 +57,7 @@ class Family:
     """One child, and all that it starts.
 
     Attributes:
-        handed: what the child needs to know of its socket and its memory.
+        handed: The details that the child needs to attach to its socket and shared memory.
     """
 
     def __init__(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: str) -> None:
@@ -105,7 +105,7 @@ class Family:
         return False
 
     def kill(self) -> None:
-        """Kill them all. Harmless when repeated."""
+        """Kill them all. Idempotent."""
         with self._lock:
             if self._job:
                 KERNEL.TerminateJobObject(self._job, 1)

@@ -41,9 +41,9 @@ def install(name: str, folder: Path, log: Path, command: Sequence[str]) -> str:
     It does not use the system account, or anyone who can edit the app's files would gain full rights on the machine.
 
     Raises:
-        UsageError: Raised when the user is no administrator.
-        Conflict: Raised when there is one of this name.
-        QueueError: Raised when Windows refuses it for another reason.
+        UsageError: The user is not an administrator.
+        Conflict: A service with this name exists.
+        QueueError: Windows refuses it for another reason.
     """
     script = Path(__file__).with_name("windows_service.py")
     line = subprocess.list2cmdline([real_python(), "-I", "-S", script, name, folder, log, *command])

@@ -38,7 +38,7 @@ class SharedRead(Generic[T]):
     """A cached read. Callers that find it out of date share one refresh, and its error."""
 
     def __init__(self, read: Callable[[], Coroutine[Any, Any, T]], ttl_s: float) -> None:
-        """Read nothing yet."""
+        """Store the reader without calling it."""
         self._read, self._ttl_s = read, ttl_s
         self._task: asyncio.Task[T] | None = None
         self._fresh_until_s = -math.inf

@@ -51,7 +51,7 @@ class Signature(dict[str, Any]):
 
     def __init__(self, task: Any = None, args: Iterable[Any] | None = None, kwargs: Mapping[str, Any] | None = None,
                  options: Mapping[str, Any] | None = None, type: Any = None, subtask_type: str | None = None,  # noqa: A002 - Celery's name
-                 immutable: bool = False, app: Any = None, **more: Any) -> None:  # noqa: FBT001, FBT002 - as users call it
+                 immutable: bool = False, app: Any = None, **more: Any) -> None:  # noqa: FBT001, FBT002 - Celery's signature
         """Store the call as a dict."""
         del type
         self._app = app
@@ -204,14 +204,14 @@ class Signature(dict[str, Any]):
                 made[name] = value
         return made
 
-    def set(self, immutable: bool | None = None, **options: Any) -> Self:  # noqa: FBT001 - as users call it
+    def set(self, immutable: bool | None = None, **options: Any) -> Self:  # noqa: FBT001 - Celery's signature
         """Set options, and return this signature."""
         if immutable is not None:
             self.set_immutable(immutable)
         self.options.update(options)
         return self
 
-    def set_immutable(self, immutable: bool) -> None:  # noqa: FBT001 - as users call it
+    def set_immutable(self, immutable: bool) -> None:  # noqa: FBT001 - Celery's signature
         """Set whether the arguments of a later call are ignored."""
         self.immutable = immutable
 
@@ -445,7 +445,7 @@ class group(_Whole, kind="group"):  # noqa: N801 - Celery's name
         self.options.pop("link", None)
         return GroupResult(self.options.setdefault("task_id", _id or uuid()), [one.freeze() for one in self.tasks])
 
-    def set_immutable(self, immutable: bool) -> None:  # noqa: FBT001 - as users call it
+    def set_immutable(self, immutable: bool) -> None:  # noqa: FBT001 - Celery's signature
         """Set `immutable` on each task."""
         for one in self.tasks:
             one.set_immutable(immutable)
@@ -635,7 +635,7 @@ def signature(varies: Any, args: Any = None, *more: Any, app: Any = None, clone:
     return Signature(varies, args, *more, **kwargs)
 
 
-def maybe_signature(varies: Any, app: Any = None, clone: bool = False) -> Any:  # noqa: FBT001, FBT002 - as users call it
+def maybe_signature(varies: Any, app: Any = None, clone: bool = False) -> Any:  # noqa: FBT001, FBT002 - Celery's signature
     """Convert a dict as `signature` does, and return any other value unchanged."""
     return signature(varies, app=app, clone=clone) if isinstance(varies, dict) else varies
 

@@ -106,7 +106,7 @@ class Ignore(TaskPredicate):
 class Reject(TaskPredicate):
     """Raised by a task to fail permanently or, with `requeue`, to return to its queue."""
 
-    def __init__(self, reason: object = None, requeue: bool = False) -> None:  # noqa: FBT001, FBT002 - as users call it
+    def __init__(self, reason: object = None, requeue: bool = False) -> None:  # noqa: FBT001, FBT002 - Celery's signature
         """Keep the reason, and whether to requeue."""
         super().__init__(reason, requeue)
         self.reason = reason
@@ -166,7 +166,7 @@ class ChordError(TaskError):
 
 
 class WorkerLostError(PermanentError, CeleryError):
-    """Raised in a task's name when the process that ran it died."""
+    """Raised for a task whose worker process died."""
 
 
 class Terminated(CeleryError):

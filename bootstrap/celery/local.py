@@ -30,7 +30,7 @@ class Proxy:
         self._get_current_object().__class__ = kind
 
     @property
-    def __dict__(self) -> dict[str, Any]:  # type: ignore[override]  # `mock.patch` looks here for what it puts back
+    def __dict__(self) -> dict[str, Any]:  # type: ignore[override]  # `mock.patch` reads the original from here
         found: dict[str, Any] = vars(self._get_current_object())
         return found
 
@@ -39,7 +39,7 @@ class Proxy:
         return self._get_current_object().__wrapped__
 
     @property
-    def __doc__(self) -> str | None:  # type: ignore[override]  # a class has a text here, and each proxy its own
+    def __doc__(self) -> str | None:  # type: ignore[override]  # a property, so that each proxy has its own
         return self._get_current_object().__doc__  # type: ignore[no-any-return]
 
     def __getattr__(self, name: str) -> Any:

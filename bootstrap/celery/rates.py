@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 _UNITS_S: Final = {"s": 1, "m": 60, "h": 3_600}
 _PERIOD_S: Final = 0.5
-"""A key loses some tens of milliseconds in each period, so faster tasks begin several at a time."""
+"""Rate limits lose tens of milliseconds per period, so higher rates admit several tasks per period."""
 _RATE_MAX: Final = 1_000_000
 _LOOK_AGAIN_S: Final = 60.0
 _looked_s: Final[weakref.WeakKeyDictionary[JobStore, dict[str, float]]] = weakref.WeakKeyDictionary()

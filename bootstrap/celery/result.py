@@ -65,7 +65,7 @@ class AsyncResult:
         self._meta: Meta | None = None
         self._then: list[Callable[[Any], Any]] = []
         self.ignored = False
-        self.promised = False  # by `freeze`: its task may be pushed later
+        self.promised = False  # set by `freeze`: its task may be pushed later
 
     @property
     def task_id(self) -> str:
@@ -86,7 +86,7 @@ class AsyncResult:
             self._call_then()
         return self._meta
 
-    def then(self, callback: Callable[[Any], Any], on_error: Any = None, weak: bool = False) -> AsyncResult:  # noqa: FBT001, FBT002 - as users call it
+    def then(self, callback: Callable[[Any], Any], on_error: Any = None, weak: bool = False) -> AsyncResult:  # noqa: FBT001, FBT002 - Celery's signature
         """Call `callback` with this result once its end is seen: now, in `get`, or when its state is read."""
         del weak
 
@@ -107,7 +107,7 @@ class AsyncResult:
         while self._then:
             self._then.pop(0)(self)
 
-    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - as users call it
+    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - Celery's signature
             callback: Callable[..., Any] | None = None, disable_sync_subtasks: bool = True, **__: Any) -> Any:
         """Wait for the task and return its result. Celery's other arguments are ignored.
 
@@ -183,7 +183,7 @@ class AsyncResult:
         """Return True if the task has failed permanently."""
         return self.state == states.FAILURE
 
-    def maybe_throw(self, propagate: bool = True, callback: Any = None) -> Any:  # noqa: FBT001, FBT002 - as users call it
+    def maybe_throw(self, propagate: bool = True, callback: Any = None) -> Any:  # noqa: FBT001, FBT002 - Celery's signature
         """Raise the task's exception if it failed or was revoked. Otherwise return its result."""
         meta = self._read_meta()
         if meta.state in states.PROPAGATE_STATES and propagate:
@@ -246,7 +246,7 @@ class AsyncResult:
             raise Unsupported(found)
         return [result_from_tuple(one, self._app) for one in found] if isinstance(found, list) else []
 
-    def iterdeps(self, intermediate: bool = False) -> Iterator[tuple[Any, Any]]:  # noqa: FBT001, FBT002 - as users call it
+    def iterdeps(self, intermediate: bool = False) -> Iterator[tuple[Any, Any]]:  # noqa: FBT001, FBT002 - Celery's signature
         """Yield (parent, result) for this result and all its descendants, breadth first.
 
         Raises:
@@ -261,7 +261,7 @@ class AsyncResult:
             elif not intermediate:
                 raise IncompleteStream(f"task {result.id} has not ended, and may push more")
 
-    def collect(self, intermediate: bool = False, **kwargs: Any) -> Iterator[tuple[Any, Any]]:  # noqa: FBT001, FBT002 - as users call it
+    def collect(self, intermediate: bool = False, **kwargs: Any) -> Iterator[tuple[Any, Any]]:  # noqa: FBT001, FBT002 - Celery's signature
         """Yield (result, value) for this result and all its descendants, waiting as `get` does."""
         return ((result, result.get(**kwargs)) for _, result in self.iterdeps(intermediate))
 
@@ -269,7 +269,7 @@ class AsyncResult:
         """Return the value of the last result that `collect` yields."""
         return [value for _, value in self.collect()][-1]
 
-    def build_graph(self, intermediate: bool = False) -> dict[Any, list[Any]]:  # noqa: FBT001, FBT002 - as users call it
+    def build_graph(self, intermediate: bool = False) -> dict[Any, list[Any]]:  # noqa: FBT001, FBT002 - Celery's signature
         """Return a mapping from this result and each descendant to its children."""
         graph = _Graph()
         for by, result in self.iterdeps(intermediate):
@@ -283,7 +283,7 @@ class AsyncResult:
         """The result of `build_graph()`."""
         return self.build_graph()
 
-    def revoke(self, connection: Any = None, terminate: bool = False, signal: Any = None, **_: Any) -> None:  # noqa: FBT001, FBT002 - as users call it
+    def revoke(self, connection: Any = None, terminate: bool = False, signal: Any = None, **_: Any) -> None:  # noqa: FBT001, FBT002 - Celery's signature
         """Cancel the task. A running one is cancelled only with `terminate`."""
         del connection, signal
         queue = default_queue()
@@ -371,7 +371,7 @@ class EagerResult(AsyncResult):
         """Return True: the task has already run."""
         return True
 
-    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - as users call it
+    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - Celery's signature
             disable_sync_subtasks: bool = True, **__: Any) -> Any:
         """Return the task's result or raise its exception. Within a task, raises as `AsyncResult.get`."""
         del timeout
@@ -426,7 +426,7 @@ class ResultSet:
         except ValueError:
             raise KeyError(result) from None
 
-    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - as users call it
+    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - Celery's signature
             **more: Any) -> list[Any]:
         """Wait for all results and return them in order. `timeout` is the total seconds. Raises as AsyncResult.get."""
         deadline_s = None if timeout is None else time.monotonic() + timeout

@@ -41,7 +41,7 @@ class schedule:  # noqa: N801 - Celery's name
         InvalidSchedule: The interval is shorter than a second.
     """
 
-    def __init__(self, run_every: float | timedelta | None = None, relative: bool = False,  # noqa: FBT001, FBT002 - as users call it
+    def __init__(self, run_every: float | timedelta | None = None, relative: bool = False,  # noqa: FBT001, FBT002 - Celery's signature
                  nowfun: Any = None, app: Any = None) -> None:
         """Validate the interval. `relative` is ignored: counting from 1970 already aligns it with the clock."""
         del relative, nowfun, app

@@ -302,12 +302,12 @@ class Settings(MutableMapping[str, Any]):
         """Return the first of these settings' values that is not None."""
         return next((value for key in keys if (value := self.get(key)) is not None), None)
 
-    def table(self, with_defaults: bool = False, censored: bool = True) -> dict[str, Any]:  # noqa: FBT001, FBT002 - as users call it
+    def table(self, with_defaults: bool = False, censored: bool = True) -> dict[str, Any]:  # noqa: FBT001, FBT002 - Celery's signature
         """Return the project's settings, or all with `with_defaults`. `censored` masks likely secrets."""
         found = dict(self) if with_defaults else self.set_by_project()
         return {name: _censored(name, value) for name, value in found.items()} if censored else found
 
-    def humanize(self, with_defaults: bool = False, censored: bool = True) -> str:  # noqa: FBT001, FBT002 - as users call it
+    def humanize(self, with_defaults: bool = False, censored: bool = True) -> str:  # noqa: FBT001, FBT002 - Celery's signature
         """Format `table` as text, one setting per line."""
         return "\n".join(f"{name}: {value!r}" for name, value in self.table(with_defaults, censored).items())
 

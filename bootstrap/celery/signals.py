@@ -55,7 +55,7 @@ class Signal:
         """The connected receivers."""
         return [receiver for find, _ in self._receivers.values() if (receiver := find()) is not None]
 
-    def connect(self, receiver: Receiver | None = None, sender: object = None, weak: bool = True,  # noqa: FBT001, FBT002 - as users call it
+    def connect(self, receiver: Receiver | None = None, sender: object = None, weak: bool = True,  # noqa: FBT001, FBT002 - Celery's signature
                 dispatch_uid: object = None, **_: Any) -> Any:
         """Connect a receiver: `@signal.connect`, or `signal.connect(function)`.
 
@@ -104,7 +104,7 @@ class Signal:
         for receiver in receivers:
             try:
                 responses.append((receiver, receiver(signal=self, sender=sender, **named)))
-            except Exception as error:  # noqa: BLE001 - of user code; it is logged
+            except Exception as error:  # noqa: BLE001 - from user code; it is logged
                 _LOG.exception("a receiver of the signal %s raised: %r", self.name, receiver)
                 responses.append((receiver, error))
         return responses

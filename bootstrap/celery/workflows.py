@@ -1,10 +1,10 @@
 """Chains, groups and chords as callboard workflows: one push writes all their tasks, so none is lost in between.
 
-A task that waits for one step gets what that returned as its first argument, by `callboard.result`. Behind a group of
-chains it waits for several, and reads their results itself: which ones stands in `more["takes"]`.
+A task that depends on one step gets its result as the first argument, through `callboard.result`. After a group of
+chains it depends on several steps, listed in `more["takes"]`, and reads their results itself.
 
 A task's id is that of its job, `FLOW~step`. The last one has the workflow's instead, and one whose signature has an id
-keeps it: that stands in `more["id"]`, and `result_meta.py` leads from it to the job.
+keeps it: it is stored in `more["id"]`, and `result_meta.py` maps it to the job.
 """
 
 from __future__ import annotations

@@ -95,7 +95,7 @@ class _Files:
 
     def write_wheel(self) -> None:
         """Write a wheel of the running callboard."""
-        from callboard.cli.wheel import NAME, write_wheel  # noqa: PLC0415 - for containers alone
+        from callboard.cli.wheel import NAME, write_wheel  # noqa: PLC0415 - only needed for containers
 
         wheels = self._folder / "wheels"
         wheels.mkdir(exist_ok=True)
@@ -118,7 +118,7 @@ def _has(path: Path, text: str) -> bool:
 
 
 def _write_compose(files: _Files, options: Sequence[str]) -> None:
-    from callboard.cli.wheel import NAME  # noqa: PLC0415 - for containers alone
+    from callboard.cli.wheel import NAME  # noqa: PLC0415 - only needed for containers
 
     needed = f"./wheels/{NAME}[postgresql]"
     files.write("compose.yaml", lambda: starters.COMPOSE)

@@ -85,7 +85,7 @@ class _Layout:
             self._widths[name] -= 1
 
     def move(self, names: Sequence[str]) -> None:
-        """Put columns under their rows."""
+        """Move these columns out of the table, to be printed below each row."""
         self._under = {name: self._widths.pop(name) for name in names if name in self._widths}
 
     def lines(self, right: Sequence[str]) -> tuple[list[str], list[str]]:

@@ -140,7 +140,7 @@ class TaskBackend(BaseTaskBackend):
 
     def check(self, **kwargs: Any) -> list[Any]:
         """Return Django's system check messages, including errors in `OPTIONS`."""
-        from django.core import checks  # noqa: PLC0415 - for checks alone
+        from django.core import checks  # noqa: PLC0415 - only needed for checks
 
         found = list(super().check(**kwargs))
         try:

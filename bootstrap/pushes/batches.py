@@ -1,6 +1,6 @@
-"""The write path of push_many: jobs are built, validated, grouped into packs, and written in batches.
+"""The write path of push_many: jobs are built, validated, grouped into rows, and written in batches.
 
-A pack is several jobs in one stored row. A generator is read as the store takes its jobs, never all at once.
+A row of several jobs is called a pack here. A generator is read as the store takes its jobs, never all at once.
 """
 
 from __future__ import annotations

@@ -94,7 +94,7 @@ def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str,
     said = parse_options(given)
     options = said.over(spec.options)
     if (patterns := patterns_in(spec.options, said)) is not None:
-        from callboard.core.definitions.argument_keys import filled, key_defaults  # noqa: PLC0415 - for such jobs alone
+        from callboard.core.definitions.argument_keys import filled, key_defaults  # noqa: PLC0415 - only needed for such jobs
 
         defaults = spec.key_defaults if definition is None else key_defaults(definition)
         options = filled(spec.name, patterns, Body(found), defaults).over(options)
@@ -134,7 +134,7 @@ class Debounced(NewJob):
 
 def push_debounced(store: JobStore, job: Debounced) -> str:
     """Record the job as the latest push for its key, and return the id that these pushes share."""
-    from callboard.core.kv.debounce import push  # noqa: PLC0415 - for such jobs alone
+    from callboard.core.kv.debounce import push  # noqa: PLC0415 - only needed for such jobs
 
     plain = NewJob(**{one.name: getattr(job, one.name) for one in fields(NewJob) if one.name != "unique"})
     return push(store, str(job.unique), plain, job.debounce_s)

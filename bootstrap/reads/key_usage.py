@@ -64,7 +64,7 @@ class KeyView(NamedTuple):
 
     @property
     def numbers(self) -> str:
-        """Its limit in words."""
+        """The key's limit, formatted for display."""
         return told_limit(self.limit)
 
 

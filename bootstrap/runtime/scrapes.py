@@ -20,7 +20,7 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 class StoreReading(Generic[T]):
-    """One read at a time, on a thread of its own: scrapes that come meanwhile share it, so threads don't pile up."""
+    """A store read on its own thread. Concurrent scrapes share one read, so threads don't pile up."""
 
     def __init__(self, read: Callable[[], T]) -> None:
         """Keep the read function without calling it."""

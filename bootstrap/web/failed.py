@@ -36,7 +36,7 @@ _log: Final = logging.getLogger("callboard.web")
 
 
 class Group(NamedTuple):
-    """Failed jobs of one cause.
+    """Failed jobs with the same cause.
 
     Attributes:
         known: Their counts and newest failure.

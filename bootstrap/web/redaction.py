@@ -62,7 +62,7 @@ class Masks(NamedTuple):
     """Redaction of arguments and headers by their names. A task's positional argument of unknown name is masked.
 
     Attributes:
-        patterns: the names to mask.
+        patterns: The names to mask.
         names_of: returns the names of a task's positional parameters.
     """
 

@@ -151,7 +151,7 @@ class Workflow:
         if like.always:
             raise InvalidArgument("always= is for single steps, not for a list of chains")
         chains = [one if isinstance(one, Workflow) else chain(bound_job(one)) for one in given]
-        columns = columns_of(like.name, [list(one._steps.values()) for one in chains])  # noqa: SLF001 - of this class
+        columns = columns_of(like.name, [list(one._steps.values()) for one in chains])  # noqa: SLF001 - same class
         for column in columns:
             self._add(replace(column, after=column.after or like.after, options={**like.options, **column.options},
                               may_fail=like.may_fail))

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from callboard.core.cluster.envelope import ClusterKeys, SignedEnvelope
 
 SENDERS_MAX: Final = 1_024
-"""Senders whose numbers are remembered."""
+"""The maximum number of senders whose sequence numbers are remembered."""
 WINDOW: Final = 32
 """Sequence numbers remembered per sender. Reordered broadcasts are accepted within this window."""
 AHEAD_MAX_S: Final = 86_400.0

@@ -37,7 +37,7 @@ from callboard.core.records import Term
 TTL_MIN_S: Final = 0.05
 TTL_MAX_S: Final = 3_600.0
 RETRY_MAX_S: Final = 1.0
-"""A follower asks again at least this often, whatever the backend's watch misses."""
+"""The longest interval between a follower's campaigns, in case the backend's watch misses a change."""
 
 
 class Role(Enum):
@@ -55,7 +55,7 @@ class StopRequested(NamedTuple):
 
 
 class WakeAt(NamedTuple):
-    """Send ElectionTick at this instant of the boot clock, in place of the last one asked for."""
+    """A request for an ElectionTick at this boot clock time. It replaces the previous request."""
 
     at_s: float
 
@@ -65,7 +65,7 @@ Event = (
 )
 """ElectionTick is due at the last WakeAt, and harmless at any other time."""
 Action = Campaign | Renew | Resign | Lead | Trust | StepDown | WakeAt | Resigned
-"""Campaign, Renew and Resign want an answer with the same attempt."""
+"""Campaign, Renew and Resign each expect a reply with the same attempt number."""
 
 
 class Outstanding(NamedTuple):
@@ -116,8 +116,8 @@ def start(owner: str, ttl_s: float) -> Election:
     """Return the initial state: a follower that campaigns at its first ElectionTick.
 
     Args:
-        owner: boot id of the node.
-        ttl_s: how long the backend is asked to keep a term, 0.05 to 3,600 s.
+        owner: Boot id of the node.
+        ttl_s: How long the backend is asked to keep a term, 0.05 to 3,600 s.
 
     Raises:
         InvalidArgument: ttl_s is out of range.
@@ -155,10 +155,10 @@ def step(state: Election, event: Event, now_s: float, draw: float = 0.5) -> tupl
     """Advance the election by one event.
 
     Args:
-        state: from `start` or the last step.
-        event: what happened.
-        now_s: the boot clock, read after the event was received.
-        draw: a random number in [0, 1), new for each call: spreads the campaigns of many nodes.
+        state: The state from `start` or the previous step.
+        event: The event to handle.
+        now_s: The boot clock, read after the event was received.
+        draw: A random number in [0, 1), new for each call: spreads the campaigns of many nodes.
 
     Returns:
         The next state, and the actions to carry out in this order.

@@ -22,11 +22,11 @@ if TYPE_CHECKING:
 
 VERSION: Final = 1
 NAME_MAX: Final = 255
-"""Bytes of a cluster's id, a sender, a target, a correlation id."""
+"""The maximum bytes of a cluster id, sender, target or correlation id."""
 BODY_MAX_BYTES: Final = BROADCAST_MAX_BYTES - 2_048
 """Limit of one broadcast's body; the rest is for the envelope."""
 PARTS_MAX: Final = -(-FRAME_MAX_BYTES // BODY_MAX_BYTES)
-"""Broadcasts that one answer may be split into: as much as a frame on a node's socket."""
+"""The maximum broadcasts per reply. Together they hold as much as a frame on a node's socket."""
 NUMBER_MAX: Final = 2**62
 CLIENT: Final = "client-"
 """The prefix of a client's id. A node uses its boot id, which never has this prefix."""
@@ -35,7 +35,7 @@ TIMEOUT_MAX_S: Final = 300.0
 PROGRAM_MARK: Final = b"callboard/user\n"
 """The prefix of an application's own broadcasts over the same backend. Nodes ignore them."""
 
-_CONTEXT: Final = b"callboard broadcast 1\0"  # so that a mac of ours proves nothing elsewhere
+_CONTEXT: Final = b"callboard broadcast 1\0"  # so that our MACs are not valid in another protocol
 _outer = msgspec.msgpack.Decoder(tuple[int, str, bytes, bytes])
 _inner = msgspec.msgpack.Decoder(tuple[str, str, int, str, int, str, float, int, int, bytes])
 
@@ -52,13 +52,13 @@ class Envelope(NamedTuple):
     """One broadcast.
 
     Attributes:
-        sender: a node's boot id, or a client's id.
-        sequence: grows with each broadcast of its sender.
-        target: the boot id or client's id that it is for; empty means every node.
-        body: a message, or a part of one.
-        correlation: names a request and its reply.
-        timeout_s: how long the sender of a request waits; a hint.
-        part, parts: which part of how many this is.
+        sender: A node's boot id, or a client's id.
+        sequence: A number that grows with each broadcast of the sender.
+        target: The boot id or client's id that it is for; empty means every node.
+        body: A message, or a part of one.
+        correlation: The id that links a request and its reply.
+        timeout_s: How long the sender of a request waits; a hint.
+        part, parts: This part's number, and the total number of parts.
     """
 
     cluster_id: str

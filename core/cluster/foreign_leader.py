@@ -93,8 +93,8 @@ def told(leader: NodeInfo | None, option: str) -> str:
     """Return the message that another store's node leads, with the remedy.
 
     Args:
-        leader: as the backend lists it; None: it is not there any more.
-        option: see `remedy`.
+        leader: The leader as the backend lists it; None if it is gone.
+        option: See `remedy`.
     """
     who = "" if leader is None else f" ({leader.node} on {leader.host})"
     return (f"a node of another store{who} leads in the cluster backend, so no node of this store can, and nothing "

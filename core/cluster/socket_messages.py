@@ -8,7 +8,7 @@ from callboard.core.definitions.job_spec import JobSpec
 from callboard.core.messages import Message, message
 
 JOBS_PAGE_MAX: Final = 100
-"""Jobs in one answer to AskJobs."""
+"""The maximum jobs per reply to AskJobs."""
 
 
 @message(94)
@@ -29,7 +29,7 @@ class KnownJobs(Message, frozen=True):
     """A page of the jobs that a node defines.
 
     Attributes:
-        more: another page follows the last one's name.
+        more: True if another page follows, starting after the last job's name.
         near: " (did you mean ...)" for a name that is not known.
     """
 

@@ -33,7 +33,7 @@ class Need(IntEnum):
 
     ROOM = 0  # it may wait behind others
     SLOT = 1  # it starts at once, and nothing waits behind it
-    CHILD = 2  # it has its child for itself
+    CHILD = 2  # it runs alone in its worker process
 
 
 class ChildLoad(NamedTuple):

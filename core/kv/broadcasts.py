@@ -32,7 +32,7 @@ class Segment(NamedTuple):
     """A segment of consecutive broadcasts.
 
     Attributes:
-        last: the number of the last one.
+        last: The number of the last one.
         sent_ms: when that was sent.
     """
 

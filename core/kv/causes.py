@@ -113,7 +113,7 @@ def _count_again(store: JobStore, found: Counted, failed: tuple[int, int], doubt
     failures is accepted.
     """
     (least, most), slices, unread = sorted(failed), [*found.slices], found.unread
-    order = [*doubted, *range(len(slices))]  # too few: a job that failed just now came in behind a later one
+    order = [*doubted, *range(len(slices))]  # if too few: a new failure may sort before a counted one
     if found.jobs + unread > most and slices:  # the oldest are pruned, the newest are retried
         order = [*doubted, *_changed(store, slices), len(slices) - 1, 0, *reversed(range(len(slices)))]
     for done, at in enumerate(dict.fromkeys(order)):

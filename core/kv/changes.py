@@ -28,7 +28,7 @@ CHANGE: Final = "change"
 DEPLOY: Final = "Deploy"
 LEADER: Final = "Leader"
 SAVED: Final = "SaveSchedule"
-"""A person wrote a cron entry, in Django's admin."""
+"""The change recorded when a user saves a cron entry in Django's admin."""
 API_PUSH: Final = "ApiPush"
 API_SEND: Final = "ApiSend"
 API_REVOKE: Final = "ApiRevoke"
@@ -38,7 +38,7 @@ LINE_CHANGES_MAX: Final = 500
 NODES_MAX: Final = 50
 """The maximum number of nodes that a deploy lists. Its count covers all."""
 ROLLOUT_MS: Final = 30 * 60_000
-"""A node that gets a version so soon after the node before belongs to the same deploy."""
+"""Nodes that get a version within this time of the previous node count as one deploy."""
 _AHEAD_MAX_MS: Final = 3_600_000
 _DATA_MAX_BYTES: Final = 16 << 10
 _DROPS_MAX: Final = 100

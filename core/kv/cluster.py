@@ -26,7 +26,7 @@ CHANGED: Final = "changed"
 HEAD: Final = ByIds(KIND, (ID, TERMS, LOCKS, CHANGED))
 """The query included in every read."""
 TOUCH: Final = Put(KIND, CHANGED, encode([]))
-"""Written when a member comes, changes or goes: watchers compare its version."""
+"""Written when a member joins, changes or leaves. Watchers compare its version."""
 
 
 class Counter(NamedTuple):
@@ -37,7 +37,7 @@ class Counter(NamedTuple):
     last: int
 
     def draw(self) -> tuple[int, Expect, Put]:
-        """Return the next number, and the condition and the write that make it ours alone."""
+        """Return the next number, with the condition and the write that claim it exclusively."""
         return self.last + 1, Expect(KIND, self.id, self.version), Put(KIND, self.id, encode([self.last + 1]))
 
 

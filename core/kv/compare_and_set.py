@@ -18,7 +18,7 @@ T = TypeVar("T")
 GUARD: Final = "guard"
 """The kind of empty entries whose version guards many other entries."""
 TRIES_MAX: Final = 200
-"""A try fails only because another writer's went through, so this many may write at once."""
+"""An attempt fails only if another writer succeeded, so this many concurrent writers are supported."""
 
 
 def decide_and_write(

@@ -30,9 +30,9 @@ Stores return its version to the leader, in the field `entries`.
 DEBOUNCED: Final = "debounced"
 """The other jobs that a leader pushes when their time has come: see `core/kv/debounce.py`."""
 _SYNCED: Final = "cron-sync"
-"""The guard of all syncs, for two programs may name the same entries."""
+"""The entry that serialises all syncs, because two programs may name the same cron entries."""
 FLOW_MAX_BYTES: Final = FRAME_MAX_BYTES
-"""All jobs of an entry's workflow, encoded."""
+"""The size limit for all encoded jobs of a cron entry's workflow."""
 _MAX_BYTES: Final = 2 * FRAME_MAX_BYTES  # a body or workflow, its metadata, and each job's encryption overhead
 _ELEMENTS_MAX: Final = 1 << 16
 _NUMBER, _NONE = (int, float), type(None)

@@ -65,8 +65,8 @@ class Released(NamedTuple):
     """The result of the leader's check for due jobs.
 
     Attributes:
-        next_s: seconds until the next one is due; None: there is none.
-        stuck: by key, why its job was not pushed.
+        next_s: The seconds until the next debounced job is due; None if there is none.
+        stuck: The reason why a job was not pushed, by debounce key.
     """
 
     next_s: float | None
@@ -132,7 +132,7 @@ def release_due(store: JobStore, epoch: Epoch) -> Released:
 
 def _index(store: JobStore, jobs: Sequence[NewJob]) -> None:
     if any(may_have_tags(job.body) for job in jobs):
-        from callboard.core.kv import tags  # noqa: PLC0415 - for such jobs alone
+        from callboard.core.kv import tags  # noqa: PLC0415 - only needed for such jobs
 
         tags.index(store, jobs)
 

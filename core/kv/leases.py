@@ -28,7 +28,7 @@ LEASE_TTL_MAX_S: Final = 3_600.0
 """The maximum TTL of a term or membership."""
 LOCK_TTL_MAX_S: Final = 86_400.0
 KEY_MAX: Final = 255
-"""Characters of a lock's key and holder, of an owner, and of each string of a NodeInfo."""
+"""The maximum characters of a lock's key and holder, an owner, and each string of a NodeInfo."""
 _SLACK_MS: Final = 1_000
 """A lease that begins later than this from now was written before the clock was set back."""
 
@@ -37,8 +37,8 @@ class Now(NamedTuple):
     """The time of a read.
 
     Attributes:
-        ms: by the store's clock.
-        machine: the boot that this clock counts from; "" where it is a calendar.
+        ms: The time on the store's clock.
+        machine: The id of the boot from which this clock counts; "" for a wall clock.
     """
 
     ms: int

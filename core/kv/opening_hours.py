@@ -36,14 +36,14 @@ HOURS: Final = "hours"
 DEFAULT_ZONE: Final = "UTC"
 WINDOWS_MAX: Final = 24
 TEXT_MAX: Final = 500
-"""Characters of hours or of a zone, as they are typed."""
+"""The maximum characters of opening hours or a time zone, as entered."""
 CATCH_UP_MS: Final = 15 * 60_000
 """The time after opening in which a queue's backlog raises no alert. It is capped at a quarter of the open period."""
 
 _DAY: Final = 24 * 60
 _NOON: Final = 12 * 60
 _DAYS_AROUND: Final = 4
-"""The last change and the next one are within so many days, though a window may be left out, or a whole day."""
+"""The days to search for the previous and next change, allowing for a skipped window or day."""
 _TIME: Final = r"(\d{1,2})(?:[:.h]?(\d\d))?\s*(am|pm|h)?"
 _WINDOW: Final = re.compile(rf"{_TIME}\s*(?:[-\u2010-\u2015\u2212]+|to)\s*{_TIME}", re.IGNORECASE)
 _EXAMPLE: Final = "write them as 22:00-06:00, or 9-12,14-17 for several windows"
@@ -54,8 +54,8 @@ class Hours(NamedTuple):
     """A queue's daily opening hours.
 
     Attributes:
-        windows: the minute of the day at which each opens, and the one at which it closes: if lower, on the next day.
-        zone: an IANA name.
+        windows: The minute of the day at which each opens, and the one at which it closes: if lower, on the next day.
+        zone: An IANA name.
     """
 
     windows: tuple[tuple[int, int], ...]

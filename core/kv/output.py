@@ -23,20 +23,20 @@ LINES_MAX: Final = 500
 KEPT_MAX_BYTES: Final = 32 << 10
 """The limits per job. The newest lines that fit both are retained."""
 LINE_MAX: Final = 2_000
-"""Characters; a longer line is cut."""
+"""The maximum characters per line. Longer lines are truncated."""
 STREAMS: Final = ("stdout", "stderr")
 DROPPED: Final = "dropped"
 """The stream of a marker line, inserted where output was dropped because the job printed too fast."""
-_BESIDE_BYTES: Final = 24  # what a line takes beside its text
+_BESIDE_BYTES: Final = 24  # a line's overhead beyond its text
 
 
 class Line(NamedTuple):
     """A line that a job printed.
 
     Attributes:
-        at_ms: by its node's clock.
-        attempt: of the job, from 1.
-        stream: one of STREAMS, or DROPPED.
+        at_ms: The time on its node's clock.
+        attempt: The job's attempt number, from 1.
+        stream: One of STREAMS, or DROPPED.
     """
 
     at_ms: int
@@ -92,10 +92,10 @@ def read(store: KvStore, job_id: str) -> Printed:
 
 
 def keep(store: KvStore, new: Mapping[str, Printed]) -> list[str]:
-    """Add lines to those of these jobs, by one read and one write. Harmless when repeated.
+    """Append output lines to these jobs, with one read and one write. Idempotent.
 
     Returns:
-        The jobs for which nothing was written: they are gone, or another node wrote at this very time.
+        The jobs for which nothing was written, because they are gone or another node wrote concurrently.
     """
     (found,) = store.notes([ByIds(DATA, [_id(job_id) for job_id in new])]).notes
     notes = {note.id: note for note in found}

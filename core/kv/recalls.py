@@ -51,8 +51,8 @@ class Recalled(NamedTuple):
     """The result of a purge or a recall.
 
     Attributes:
-        purged: jobs that were deleted.
-        unconfirmed: jobs that were still on a node, unstarted, when the wait ended.
+        purged: Jobs that were deleted.
+        unconfirmed: Jobs that were still on a node, unstarted, when the wait ended.
         unreadable: debounced jobs that stay because their tenant can't be read.
     """
 

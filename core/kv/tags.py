@@ -89,7 +89,7 @@ def lines_of(store: JobStore, tag: str) -> list[str]:
 def index(store: JobStore, jobs: Sequence[NewJob], now_us: int | None = None) -> list[list[Put]]:
     """Index jobs that are about to be pushed, and return the writes by batch. Idempotent.
 
-    For jobs without tags the store is not asked. `now_us` orders the jobs of a tag; the store's time unless given.
+    Untagged jobs need no store call. `now_us` is the sort key within a tag, by default the store's time.
     """
     if not (batches := _batches(store, jobs)):
         return []

@@ -15,13 +15,13 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
 TURN: Final = "turn"
-"""A ticket. Its id is the job's, its data are the key, its place is its number."""
+"""The entry kind of a ticket. Its id is the job's, its data is the key, and its position is its number."""
 _LINES: Final = 256
-"""Tickets are spread over so many lines by their keys: a reader of one key reads one, and a new leader all."""
+"""The number of lists into which tickets are hashed by key. A lookup reads one list; a new leader reads all."""
 
 
 class _Store(KvStore, StateReader, Protocol):
-    """A store that reads notes and the states of jobs."""
+    """A store that reads key-value entries and job states."""
 
 
 def put_ticket(ticket: Ticket) -> Put:
@@ -30,7 +30,7 @@ def put_ticket(ticket: Ticket) -> Put:
 
 
 def read_tickets(store: KvStore, lines: Collection[str]) -> tuple[Ticket, ...]:
-    """Return the tickets in these lines. For no lines, the store is not asked."""
+    """Return the tickets in these lists. With no lists, the store is not called."""
     found = store.notes([InList(TURN, line) for line in sorted(lines)]).notes if lines else ()
     return tuple(Ticket(note.id, note.data.decode(errors="replace"), note.place) for notes in found for note in notes)
 

@@ -41,15 +41,15 @@ def replaced(new: Started, known: Sequence[Started], live: Collection[str]) -> s
     """Return the version that a starting node replaces: empty for its app's first node, None if nothing changes.
 
     Args:
-        new: the node that starts.
-        known: those that started before, the newest last.
-        live: boot ids.
+        new: The node that starts.
+        known: The nodes that started earlier, newest last.
+        live: The boot ids of the live nodes.
     """
     same_app = [one for one in reversed(known) if one.program == new.program]
     if not same_app:
         return ""
     namesake = [one for one in same_app if one.node == new.node]
-    # Without a namesake it may follow any: the last that started, or one of those that are still to be replaced.
+    # With no earlier node of this name, it may replace the last one started or any that is still live.
     before = namesake[:1] or [same_app[0], *(one for one in same_app if one.boot_id in live)]
     return next((one.version for one in before if one.version != new.version), None)
 

@@ -22,8 +22,8 @@ class WaitListStore(Protocol):
         """Read the heads of wait lists, and optionally the lengths of all lists of one kind, in one round trip.
 
         Args:
-            fronts: each of `core.checks.PAGE_MAX` jobs at most.
-            lengths_of: the prefix of a kind, which ends with a space. Its jobs are counted, however many they are.
+            fronts: The wait-list heads to read, each of at most `core.checks.PAGE_MAX` jobs.
+            lengths_of: The prefix of a kind of wait list, ending with a space. All their jobs are counted.
         """
         ...
 

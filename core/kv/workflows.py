@@ -37,7 +37,7 @@ _ENDS: Final = {FlowEnd.CONCLUDE: Event.CONCLUDE, FlowEnd.GIVE_UP: Event.GIVE_UP
 
 
 class FlowStore(KvStore, Protocol):
-    """Plans and results of workflows, and the moves of their jobs."""
+    """The store operations for workflows: plans, results, and their jobs' state changes."""
 
     def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
         """See `OperatorStore.records`, which the store implements."""
@@ -89,7 +89,7 @@ class FlowStore(KvStore, Protocol):
             fresh: Require all ids to be new. Otherwise jobs with known ids are left unchanged.
 
         Returns:
-            False where the token is not the job's any more, or it does not run: nothing was written.
+            False if the token is stale or the job is not running. Nothing is written then.
 
         Raises:
             QueueFull: A bound is reached; nothing was written.

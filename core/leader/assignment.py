@@ -133,7 +133,7 @@ class _Group:
 
 
 def plan(
-    survey: Survey, credits: Credits, *, max_batch: int, now_s: float = 0.0,  # noqa: A002 - WRR's own word
+    survey: Survey, credits: Credits, *, max_batch: int, now_s: float = 0.0,  # noqa: A002 - the round-robin term
 ) -> tuple[Plan, Credits]:
     """Plan one round of assignments.
 

@@ -39,7 +39,7 @@ class _Batch:
 
 
 class SerialKeys:
-    """The tickets of all keys, in the leader's memory. The store has them too; batch sizes are learnt anew."""
+    """The tickets of all keys, in the leader's memory. The store has them too; batch sizes are relearnt."""
 
     def __init__(self, tickets: Iterable[Ticket]) -> None:
         """Start with the stored tickets."""

@@ -87,7 +87,7 @@ def message_from(kind: type[M], fields: dict[str, Any]) -> M:
     """Build a message of a given class from plain data that did not arrive as msgpack.
 
     Raises:
-        msgspec.ValidationError: Raised when a field is missing or of another type.
+        msgspec.ValidationError: A field is missing or of another type.
     """
     if kind not in _decoders:
         _make_decoder(kind)

@@ -37,7 +37,7 @@ class LeaseExtended(Message, frozen=True):
     """Heartbeat to Workers: jobs may start until this instant of CLOCK_BOOTTIME.
 
     Attributes:
-        held: jobs that the node has, as the store counts them.
+        held: Jobs that the node has, as the store counts them.
     """
 
     control: ClassVar[bool] = True
@@ -83,14 +83,14 @@ class CloseSession(Message, frozen=True):
 
 @message(49)
 class BeatAnswered(Message, frozen=True):
-    """Heartbeat's own thread to Heartbeat: a beat came back.
+    """Heartbeat's I/O thread to Heartbeat: the result of a heartbeat.
 
     Attributes:
-        started_boot_s: when the beat was sent; leases count from here.
-        ended: the session is over.
-        error: why it failed, else empty.
-        broken: it can't succeed again: the store is another, corrupt or too new.
-        unreadable: as in `BeatReply`.
+        started_boot_s: The time at which the heartbeat was sent. Leases count from it.
+        ended: The session is over.
+        error: The reason for a failure; otherwise empty.
+        broken: The failure is permanent: the store was replaced, is corrupt or is too new.
+        unreadable: As in `BeatReply`.
     """
 
     control: ClassVar[bool] = True
@@ -108,7 +108,7 @@ class BeatAnswered(Message, frozen=True):
 
 @message(53)
 class OpenAnswered(Message, frozen=True):
-    """Heartbeat's own thread to Heartbeat: the store was asked for a session.
+    """Heartbeat's I/O thread to Heartbeat: the result of opening a session.
 
     Attributes:
         session: None if none was opened.

@@ -12,7 +12,7 @@ class Begin(Message, frozen=True):
     """The first message of an actor: everything that may fail at start is done here, under supervision.
 
     Attributes:
-        restarted: this actor replaces one that died.
+        restarted: This actor replaces one that died.
     """
 
     control: ClassVar[bool] = True

@@ -38,7 +38,7 @@ class CheckSessionsDue(Message, frozen=True):
 
 @message(64)
 class Taken(Message, frozen=True):
-    """Dispatcher to a Worker: assigned and taken in one call, run these."""
+    """Dispatcher to a Worker: run these jobs, which were assigned and fetched in one call."""
 
     session: SessionId
     hands: tuple[AssignedRange, ...]
@@ -103,7 +103,7 @@ class GatheredDue(Message, frozen=True):
 
 @message(71)
 class ExecutorStopped(Message, frozen=True):
-    """Worker's own thread to the Worker: no child is left, every end was reported."""
+    """Worker's I/O thread to the Worker: all children have exited and all outcomes were reported."""
 
 
 @message(72)
@@ -135,9 +135,9 @@ class Marked(Message, frozen=True):
     """Worker's store thread to the Worker: start marks were sent.
 
     Attributes:
-        marked: runs whose mark the store has.
-        refused: runs that go on although their token is no longer the job's.
-        error: why they could not be sent; they are sent again.
+        marked: The executions whose start the store has recorded.
+        refused: The executions that continue although their token is stale.
+        error: The reason why sending failed. It is retried.
     """
 
     marked: tuple[Token, ...] = ()
@@ -190,7 +190,7 @@ class RecallsRead(Message, frozen=True):
     """Worker's store thread to the Worker: the jobs that are recalled from this node.
 
     Attributes:
-        tokens: all of them.
+        tokens: All of them.
         purged: those among them that are to be deleted.
         error: why they could not be read.
     """

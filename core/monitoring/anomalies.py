@@ -146,7 +146,7 @@ class _JobLine:
         usual = _usual(at) if any(ended[_usual(at)]) else slice(0, at)  # for a job that runs rarely
         was = sum(raised[usual]) / sum(ended[usual]) if any(ended[usual]) else self._yesterday.failed_share
         share = max(SHARE_MIN, min(TIMES * was, was + 0.5))
-        # Its first step may be bad in its last seconds alone.
+        # The failures may have begun only in the last seconds of the first step.
         if raised[at] < ended[at] * max(share / TIMES, 2 * was * (1 - was)) or (
                 sum(raised[sure]) < sum(ended[sure]) * share):
             return None

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
 
 _ENDLESS_MS: Final = round(DELAY_MAX_S - 86_400) * 1000
-"""A wait without a deadline is kept as the longest delay, less what the job took to leave its function."""
+"""A wait without a deadline is stored as the maximum delay, minus the time that the job took to suspend."""
 
 
 def is_asleep(job: JobRecord) -> bool:

@@ -28,7 +28,7 @@ REMEDIES: Final = {
 
 
 class Stuck(NamedTuple):
-    """Jobs that wait until a person does something.
+    """Jobs that are blocked until an operator acts.
 
     Attributes:
         kind: paused, unserved, hours (unreadable), stopped or limit (their key), step (one failed); or what the nodes
@@ -76,12 +76,12 @@ class Counted(Protocol):
 
     @property
     def ready(self) -> int:
-        """Jobs that could start."""
+        """The number of ready jobs."""
         ...
 
     @property
     def delayed(self) -> int:
-        """Jobs whose time has not come."""
+        """The number of jobs that are not due yet."""
         ...
 
     @property

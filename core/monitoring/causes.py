@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord, Token
 
 PAST_MINUTES: Final = 60
-"""Failures are kept by the minute for so long."""
+"""The number of minutes for which per-minute failure counts are retained."""
 SLICES_MAX: Final = 48
 CAUSES_MAX: Final = 150
 """The number of causes, the largest, that a slice keeps apart. The rest are merged."""
@@ -63,12 +63,12 @@ class Failure(NamedTuple):
 
 
 class Group(NamedTuple):
-    """Failed jobs of one cause.
+    """Failed jobs with the same cause.
 
     Attributes:
-        message: of the newest, in one line.
-        jobs: how many.
-        minutes: how many failed in each of the last minutes, the newest at the end.
+        message: The newest job's error message, on one line.
+        jobs: The number of jobs.
+        minutes: The failures in each recent minute, newest last.
     """
 
     cause: Cause
@@ -115,8 +115,8 @@ class Counted(NamedTuple):
     """All failed jobs, counted by cause.
 
     Attributes:
-        slices: the newest first.
-        unread: jobs that the store counts, and does not give: their rows are damaged.
+        slices: The counted slices of failed jobs, newest first.
+        unread: The number of jobs that the store counts but can't return, because their rows are damaged.
     """
 
     slices: tuple[Slice, ...] = ()

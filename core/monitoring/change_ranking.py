@@ -41,11 +41,11 @@ _OTHERS: Final = (0.05,) * len(Sort)
 
 
 class RankedChange(NamedTuple):
-    """A change before a minute.
+    """A change that preceded a given minute, ranked as a possible cause of an anomaly.
 
     Attributes:
-        weight: the greater, the likelier; 0 where nothing broke.
-        sign: what speaks for or against it, as a sentence; may be empty.
+        weight: A score that is higher for likelier causes; 0 if nothing broke.
+        sign: A sentence with the evidence for or against it; may be empty.
     """
 
     change: Changed

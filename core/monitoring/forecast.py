@@ -32,7 +32,7 @@ def pace(ended: Sequence[int], waiting: Sequence[int | None]) -> Pace | None:
         waiting: The backlog at the end of each minute; None if it was not sampled.
 
     Returns:
-        None where no minute is known.
+        The rates, or None if no minute has a backlog sample at both its start and its end.
     """
     last = range(max(1, len(ended) - LOOK_BACK_MINUTES), len(ended))
     known = [(ended[at], before, after) for at in last
@@ -72,11 +72,11 @@ def ends_ms(started_ms: int, now_ms: int, fraction: float | None) -> int | None:
 
 
 class Backlog(NamedTuple):
-    """A queue that is behind.
+    """A queue with a backlog.
 
     Attributes:
-        ends: when it is empty, as a person reads it; empty where that can't be known.
-        grows: by so many jobs a minute.
+        ends: The time at which the backlog should clear, formatted for display; empty if unknown.
+        grows: The backlog's growth in jobs per minute.
     """
 
     queue: str

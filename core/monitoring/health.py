@@ -67,7 +67,7 @@ class Thresholds:
     processing: int | None = 100
 
     def __post_init__(self) -> None:
-        """Check the numbers where they are given."""
+        """Validate the thresholds that are set."""
         for name in ("failed_warning", "failed_critical", "pending", "processing"):
             value: object = getattr(self, name)
             if value is not None and (not isinstance(value, int) or isinstance(value, bool) or value < 0):
@@ -79,12 +79,12 @@ class Thresholds:
 
 @dataclass(frozen=True, slots=True)
 class Alert:
-    """One threshold that a queue is over.
+    """A threshold that a queue exceeds.
 
     Attributes:
-        kind: "failed", "backlog", "processing", or "unknown": jobs that no live node knows, or has the key for.
-        count: jobs.
-        threshold: what it is over.
+        kind: "failed", "backlog", "processing", or "unknown" for jobs that no live node defines or can decrypt.
+        count: The number of jobs.
+        threshold: The exceeded threshold.
         status: "warning" or "critical".
     """
 

@@ -56,7 +56,7 @@ class History(NamedTuple):
     """A job's history, oldest first.
 
     Attributes:
-        left_out: what is missing, and why, in sentences.
+        left_out: Sentences that explain which data is missing and why.
     """
 
     entries: tuple[Entry, ...]

@@ -20,7 +20,7 @@ FAILING_SHARE: Final = 0.05
 _WORSE: Final = 2.0
 _FEW_RUNS: Final = 3
 _QUICK_S: Final = 0.1
-"""Among times below this, a busy machine makes more of a difference than the job."""
+"""Below this duration, machine load affects the timing more than the job does."""
 _DEVIATIONS: Final = 3
 """Random arrivals vary by the square root of their number, and rarely by this multiple of it."""
 _DECIMAL_BELOW: Final = 10
@@ -29,7 +29,7 @@ WHAT_OTHERS_ARE: Final = (f"The others are job types beyond the {NAMES_MAX} that
 
 
 class Verdict(NamedTuple):
-    """A comparison in words, empty where there is none; and whether it is for the worse."""
+    """The text of a comparison (empty if there is none), and whether it is a regression."""
 
     text: str = ""
     worse: bool = False

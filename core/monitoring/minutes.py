@@ -46,7 +46,7 @@ class PoolMinute(NamedTuple):
     """One pool's report of a minute.
 
     Attributes:
-        busy: slots that were busy, on average.
+        busy: The average number of busy slots.
     """
 
     node: str

@@ -1,4 +1,4 @@
-"""An hour, a day or a week of the history in even steps, and the same time before it to compare with."""
+"""An hour, day or week of history in equal steps, with an earlier period for comparison."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ HOUR: Final = Scale("hour", 1, 60, DAY_MINUTES, "yesterday", 2 * DAY_MINUTES + 1
 DAY: Final = Scale("day", 15, 96, DAY_MINUTES, "yesterday", 9 * DAY_MINUTES)
 WEEK: Final = Scale("week", 120, 84, 7 * DAY_MINUTES, "the week before", 14 * DAY_MINUTES + 120)
 SCALES: Final = {scale.name: scale for scale in (HOUR, DAY, WEEK)}
-"""The finest first; each one's step is made of whole steps of the one before."""
+"""The scales, finest first. Each scale's step is a multiple of the previous scale's."""
 
 
 def finest_at(last: int, now_minute: int) -> Scale:
@@ -51,10 +51,10 @@ class Period:
     """A period of history with its comparison period. Minutes count from 1970, by the store's clock.
 
     Attributes:
-        last: the last minute in it; its step may not be over.
-        steps: oldest first.
-        before: for each of them, the step that lies `scale.back_minutes` before it.
-        left_out: what is missing, and why, in sentences.
+        last: The period's last minute. Its step may be incomplete.
+        steps: The period's steps, oldest first.
+        before: For each step, the step `scale.back_minutes` earlier.
+        left_out: Sentences that explain which data is missing and why.
     """
 
     scale: Scale

@@ -205,7 +205,7 @@ def _greatest(rows: Mapping[str, Sequence[float]], most: int) -> dict[str, list[
 
 def _most_waiting(waiting: Mapping[str, Waiting], most: int) -> dict[str, list[int]]:
     found = _greatest(waiting, most)
-    if OTHERS in found:  # waits don't add up
+    if OTHERS in found:  # wait times take the maximum, not the sum
         found[OTHERS][Waiting._fields.index("wait_s")] = _bounded(max(
             one.wait_s for queue, one in waiting.items() if queue == OTHERS or queue not in found))
     return found

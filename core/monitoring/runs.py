@@ -22,7 +22,7 @@ KINDS_MAX: Final = 5
 _PER_DOUBLING: Final = 4
 
 JobKey = tuple[str, str]
-"""A queue and a job's name; OTHERS for either stands for those that are not named."""
+"""A queue and a job name. Either may be OTHERS, which groups those not tracked individually."""
 
 
 def bucket_of(took_s: float) -> int:
@@ -86,7 +86,7 @@ class Runs:
 
     @property
     def chief_error(self) -> str:
-        """The kind that was raised most often; empty if none is known."""
+        """The most frequent error kind; empty if none is known."""
         return max((kind for kind in self.errors if kind != OTHERS), key=self.errors.__getitem__, default="")
 
     def join(self, other: Runs) -> None:

@@ -1,4 +1,4 @@
-"""A job's life as a list of instants, from its record."""
+"""A job's timeline, built from its record."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ if TYPE_CHECKING:
 
 
 class Moment(NamedTuple):
-    """Something that happened to a job.
+    """An event in a job's timeline.
 
     Attributes:
-        at_ms: by the store's clock.
-        what: a word: pushed, assigned, taken, started, completed, or what ended a run (a `core.lifecycle.Event`).
-        node: whose run it was.
-        token: of the run.
-        error: msgpack of an ErrorRecord.
-        text: for a person, where the word does not say all.
+        at_ms: The time on the store's clock.
+        what: One of pushed, assigned, taken, started, completed, or the `core.lifecycle.Event` that ended a run.
+        node: The node that had the job.
+        token: The run's fencing token.
+        error: An ErrorRecord, encoded as msgpack.
+        text: Details for display, if `what` is not enough.
     """
 
     at_ms: int
@@ -45,7 +45,7 @@ def _moments(job: JobRecord) -> Iterator[Moment]:
     for run in job.history:
         yield from _way(run.node, run.token, run.assigned_ms, run.taken_ms, run.started_ms)
         yield Moment(run.ended_ms, run.end, run.node, run.token, run.error)
-    if not _told(job.history, job.token):  # the run that goes on, or that completed the job
+    if not _told(job.history, job.token):  # the current run, or the one that completed the job
         yield from _way(job.node or "", job.token, job.assigned_ms, job.taken_ms, job.started_ms)
     if job.finished_ms is not None:
         error = None if _told(job.history, job.token) and job.error not in {EXPIRED, BEGUN_EXPIRED} else job.error

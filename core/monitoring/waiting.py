@@ -29,11 +29,11 @@ KEYS_MAX: Final = 20
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Jobs of a queue that wait for one thing.
+    """The jobs of a queue that wait for the same reason.
 
     Attributes:
-        since_ms: of the one that has waited longest, by the store's clock; None: none waits, or that is not known.
-        at_least: there may be more than were counted.
+        since_ms: The start of the longest wait, on the store's clock; None if no job waits or it is unknown.
+        at_least: True if the count is a lower bound.
     """
 
     jobs: int = 0
@@ -93,11 +93,11 @@ class Waits:
 
 @dataclass(frozen=True, slots=True)
 class Stopped:
-    """A key under which nothing begins.
+    """A limit key whose jobs can't start.
 
     Attributes:
-        until_ms: when it starts again by itself, by the store's clock; None: when somebody says so.
-        by_limit: nobody stopped it, but its limit is 0.
+        until_ms: The time at which it resumes, on the store's clock; None if it must be resumed manually.
+        by_limit: True if the cause is a limit of 0, not a stop.
     """
 
     key: str
@@ -174,7 +174,7 @@ class _Lines:
         self._steps_cut = is_cut(one.others for one in seen.counted)
         self._limits_cut = is_cut(one.lines for one in seen.counted)
         self._timed = Counter(one.queue for one in seen.fronts.get(LATER, ()))
-        self._early: Counter[str] = Counter()  # they have keys, and their time has not come
+        self._early: Counter[str] = Counter()  # jobs with limit keys that are not due yet
         self._asked: dict[str, list[int | None]] = {}
         self._keys: dict[str, Counter[str]] = {}
         for line, front in seen.fronts.items():

@@ -32,12 +32,12 @@ if TYPE_CHECKING:
     from callboard.core.workflows.plan import FlowPlan
 
 SOON_MS: Final = 2_000
-"""Within this the cluster moves a job on its own: the leader's slow poll is a second at most."""
+"""The time within which the cluster normally advances a job. The leader polls at least once a second."""
 _NAMES_MAX: Final = 3
 _HELD_MAX: Final = 1 << 31
 _MESSAGE_MAX: Final = 200
 _STOPS: Final = 2
-"""Any job may be cut off once; from then on it may be longer than every grace period."""
+"""One interruption by a shutdown is normal. This many suggest that the job outlasts the grace period."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,8 +82,8 @@ class Reason(NamedTuple):
     """The reason for a job's current state.
 
     Attributes:
-        code: a word for scripts; a new version may know more of them.
-        sentence: for a person; ends with the remedy where there is one.
+        code: A machine-readable code. Later versions may add codes.
+        sentence: The explanation for display, ending with the remedy if there is one.
     """
 
     code: str
@@ -182,7 +182,7 @@ def _asleep(one: Sleeper, around: WaitContext) -> Reason:
 
 def _waiting(job: JobRecord, around: WaitContext) -> Reason:
     if around.line is not None and resting_queue(around.line.line) is not None:
-        return _BY_STATE[JobState.READY](job, around)  # nothing but its queue is in its way
+        return _BY_STATE[JobState.READY](job, around)  # only its queue blocks it
     if around.line is None:
         remedy, flow = around.remedy, flow_of(job.id)
         beyond_flow = remedy is not None and (remedy.compensated or flow_of(remedy.retry.id) != flow)

@@ -68,7 +68,7 @@ class ClusterBackend(Protocol):
         ...
 
     def resign(self, term: Term) -> None:
-        """End exactly this term; an older one is left alone. Harmless when repeated."""
+        """End exactly this term; an older one is left alone. Idempotent."""
         ...
 
     def leader(self) -> Term | None:
@@ -95,5 +95,5 @@ class ClusterBackend(Protocol):
         ...
 
     def close(self) -> None:
-        """Close connections; harmless when repeated."""
+        """Close connections. Idempotent."""
         ...

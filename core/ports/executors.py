@@ -34,7 +34,7 @@ class ExecutorEvents(Protocol):
 class Executor(Protocol):
     """One pool's worker processes ("children") and slots. The node's own process runs no user code.
 
-    Each job given to `submit` comes back through `on_ends` exactly once, whatever happens to its child, unless
+    Each job given to `submit` is reported through `on_ends` exactly once, whatever happens to its child, unless
     `abandon` dropped it.
     """
 
@@ -67,7 +67,7 @@ class Executor(Protocol):
         ...
 
     def resize(self, slots: int) -> None:
-        """Change the number of slots; growing is at once, shrinking lets what runs end. 0 is allowed."""
+        """Set the number of slots, which may be 0. Growth is immediate; shrinking lets running jobs finish."""
         ...
 
     def set_timeout(self, timeout_s: float) -> None:
@@ -113,7 +113,7 @@ class ExecutorHost(Protocol):
     """A node's fork server ("template"), which imports the app once and forks every pool's children."""
 
     def start(self) -> tuple[JobSpec, ...]:
-        """Start the template and wait until it has imported the app.
+        """Start the fork server and wait until it has imported the app.
 
         Raises:
             AppImportFailed: The app can't be imported; the message carries its traceback's last lines.
@@ -125,5 +125,5 @@ class ExecutorHost(Protocol):
         ...
 
     def stop(self) -> None:
-        """End the template and every child that is left. Harmless when repeated."""
+        """Stop the fork server and all remaining children. Idempotent."""
         ...

@@ -116,7 +116,7 @@ class LeaderStore(Protocol):
     def promote_due(self, epoch: Epoch, limit: int) -> Promoted:
         """Move up to `limit` delayed jobs that are due by the store's clock to ready, the earliest of each queue first.
 
-        Where more are due, each queue has its turn: none waits for all that another one has.
+        If more are due, the queues take turns, so that none waits for another's whole backlog.
 
         Before that, cancel up to `limit` delayed and ready jobs that have expired, of paused queues too.
         """
@@ -237,7 +237,7 @@ class StoreOperations(
         ...
 
     def close(self) -> None:
-        """Close connections; harmless when repeated."""
+        """Close connections. Idempotent."""
         ...
 
 

@@ -91,7 +91,7 @@ class SessionView(NamedTuple):
 
 
 class IsolatedJob(NamedTuple):
-    """A ready job that has lost two nodes: it runs alone on a node or not at all."""
+    """A ready job that was lost with two nodes, and now only runs alone on a node."""
 
     ref: int
     id: str

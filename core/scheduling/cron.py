@@ -36,7 +36,7 @@ from callboard.core.errors import InvalidSchedule
 LINE_MAX: Final = 200
 """The maximum length of a cron expression, in characters."""
 _CACHED_MAX: Final = 10_000
-"""A search takes a millisecond, and a leader asks each second for each schedule's next tick after the last one."""
+"""The cache size. A search takes a millisecond, and the leader needs every schedule's next tick each second."""
 ALIASES: Final = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
@@ -70,8 +70,8 @@ class CronExpression(NamedTuple):
     """A validated cron expression and its time zone.
 
     Attributes:
-        line: five fields, an alias resolved; or `@every 30s`.
-        timezone: an IANA name.
+        line: The cron expression: five fields (aliases are resolved), or an interval such as `@every 30s`.
+        timezone: An IANA name.
     """
 
     line: str

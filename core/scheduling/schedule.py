@@ -31,9 +31,9 @@ if TYPE_CHECKING:
 DEFAULT_WINDOW_S: Final = {"skip": 60.0, "once": 86_400.0, "all": 86_400.0}
 """Policies for missed ticks, and the window of each where none is given, in seconds."""
 STEPS_MAX: Final = 100
-"""Ticks that one decision fires at most; the rest come with the next, at once. Of a workflow it fires one."""
+"""The maximum ticks fired per decision (one for a workflow). The next decision follows at once with the rest."""
 MISSED_MAX: Final = 1_000
-"""Missed ticks are counted up to here, for the event."""
+"""The cap on the count of missed ticks in the event."""
 NAME_PLAIN_MAX: Final = 150
 """Schedule names up to this length appear verbatim in their jobs' ids."""
 
@@ -76,8 +76,8 @@ def due(row: ScheduleRow, now_ms: int) -> Decision:
     """Decide which ticks fire now.
 
     Args:
-        row: the entry as the store has it.
-        now_ms: the store's clock.
+        row: The entry as the store has it.
+        now_ms: The store's clock.
 
     Raises:
         InvalidSchedule: The row is unreadable or encrypted, or its expression, zone, policy or window is invalid
@@ -137,7 +137,7 @@ def pushed_jobs(row: ScheduleRow, job_id: str) -> tuple[NewJob, ...]:
     """Return the entry's job under this id or, for a workflow, all its jobs with the workflow's own first."""
     if row.job.name != FLOW_NAME:
         return (replace(row.job, id=job_id),)
-    from callboard.core.workflows.copies import with_id  # noqa: PLC0415 - for such entries alone
+    from callboard.core.workflows.copies import with_id  # noqa: PLC0415 - only needed for such entries
 
     return tuple(with_id([row.job, *row.steps], job_id))
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
 INPUTS: Final = "r"
-"""Their key in a body."""
+"""The key of the inputs in a job's body."""
 _JOBS_MAX: Final = 1 << 20
 Path = tuple[str | int, ...]
 """The keys and indexes that lead to a place in lists and dicts."""

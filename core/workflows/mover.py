@@ -120,7 +120,7 @@ class Mover:
         free, ids, cancelled = is_free(step, found), list[str](), list[str]()
         if step.each:
             ids = self._take(step, turns(self._plan, step, found), At.OPEN)
-            if free:  # those that still wait are behind failures that are tolerated
+            if free:  # the jobs that still wait depend on tolerated failures
                 cancelled = self._take(step, step.places(At.WAITS), At.NEVER)
         elif free and (all(found[name] is Stage.DONE for name in step.after) or self._may_rest()):
             ids = self._take(step, step.places(At.WAITS), At.OPEN)

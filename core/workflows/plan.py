@@ -19,15 +19,15 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 STEPS_MAX: Final = 1_000
-"""Steps of one workflow."""
+"""The maximum steps per workflow."""
 JOBS_MAX: Final = 10_000
-"""Jobs in the lists of one workflow, at its push."""
+"""The maximum jobs in a workflow's lists when it is pushed."""
 JOBS_EVER_MAX: Final = 2 * JOBS_MAX
 """The maximum number of jobs in a workflow, including those that running jobs add."""
 MORE: Final = ","
 """The separator after the original's name in the name of a step that extends it. User-given names can't contain it."""
 STEP_NAME_MAX: Final = 100
-"""Characters of a step's name."""
+"""The maximum characters of a step's name."""
 PLAN_MAX_BYTES: Final = 1 << 20
 _VERSION: Final = 1
 
@@ -126,7 +126,7 @@ class FlowPlan:
 
     @property
     def last(self) -> StepPlan | None:
-        """The step whose result is the workflow's: the one added last, `always` ones aside."""
+        """The step that provides the workflow's result: the last one added, ignoring `always` steps."""
         return next((step for step in reversed(self.steps) if not step.always), None)
 
 

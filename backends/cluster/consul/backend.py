@@ -44,7 +44,7 @@ class _Own:
     """A term that this client was granted.
 
     Attributes:
-        sure_s: until when, on this machine's clock, its check can't have ended.
+        sure_s: The local clock time before which its TTL check can't have expired.
     """
 
     term: Term
@@ -167,7 +167,7 @@ class ConsulCluster(ClusterBase):
             return False
         begun_s = self._clock.boot_s()
         known = self._leases.keep(own.lease, ttl_s, changed=ttl_s != own.ttl_s)
-        # Later than that the agent may have let the check end, and be telling the servers so while they still show it.
+        # After sure_s the check may have expired on the agent, although the servers still show the session.
         kept = known and self._clock.boot_s() < own.sure_s and self._holds(own)
         if kept:
             own.ttl_s, own.sure_s = ttl_s, begun_s + ttl_s
@@ -226,7 +226,7 @@ class ConsulCluster(ClusterBase):
         self._notifier.listen(f"kv/{self._keys.root}state/", ("recurse", ""))
 
     def close(self) -> None:
-        """Close connections and end the threads; harmless when repeated."""
+        """Close connections and end the threads. Idempotent."""
         self._spare.close()
         self._leases.close()
         self._members.close()
@@ -240,9 +240,9 @@ def open_consul_cluster(url: str, timeout_s: float = TIMEOUT_S, clock: Clock | N
     """Open an installation's cluster in a Consul datacenter, creating it if necessary.
 
     Args:
-        url: see `callboard.backends.cluster.consul.address.parse_address`.
-        timeout_s: how long connecting, and each answer, may take.
-        clock: this machine's.
+        url: See `callboard.backends.cluster.consul.address.parse_address`.
+        timeout_s: How long connecting, and each answer, may take.
+        clock: The local clock.
 
     Raises:
         InvalidArgument: The address is not a valid Consul address.

@@ -1,6 +1,6 @@
-"""Broadcasts: a key each, numbered by a sequence that each sender moves on; the last thousand are kept.
+"""Broadcasts: one key each, numbered by a sequence that senders increment. The last thousand are retained.
 
-Two identical messages are two keys: Consul wakes nobody for a value that is written again.
+Identical messages get separate keys, because rewriting a value does not wake Consul's watchers.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ class Bus:
         """Use these keys."""
         self._keys = keys
         self._root = f"{keys.root}bus/"
-        self._sending = threading.Lock()  # those of one process need not race for a number
-        self._last = (0, 0)  # the last one's number and change of the sequence, as far as this client knows
+        self._sending = threading.Lock()  # so that one process's threads don't race for a number
+        self._last = (0, 0)  # the last known broadcast number, and the sequence key's ModifyIndex
 
     def send(self, message: bytes) -> None:
         """Send a broadcast under the next number.
 
         Raises:
-            ClusterUnavailable: Raised when it may not have been sent.
+            ClusterUnavailable: It may not have been sent.
         """
         with self._sending:
             for _ in range(_TRIES):

@@ -102,7 +102,7 @@ class ConsulClient:
         """Read; any agent will do unless one is named.
 
         Raises:
-            ClusterUnavailable: Raised when none answers in time, or it refuses.
+            ClusterUnavailable: None answers in time, or it refuses.
         """
         return self._ask("get", path, params, "", endpoint)
 
@@ -121,7 +121,7 @@ class ConsulClient:
                 answer = self._once(verb, path, params, body, at)
             except (RequestException, ValueError, RecursionError) as error:
                 self._leave(at, endpoint)
-                self._transports[at].close()  # idle connections, as dead perhaps: each would cost a timeout
+                self._transports[at].close()  # idle connections may be dead too: each would cost a timeout
                 if self._closed or not more or not (verb == "get" or _never_sent(error)):
                     raise self._error(error) from None  # its request would show the token to a debugger's log
                 continue
@@ -194,7 +194,7 @@ class ConsulClient:
         return self.unavailable(f"can't be reached: {str(reason)[:_SAID_MAX]}")
 
     def close(self) -> None:
-        """Cut every connection, also those that someone waits on. Harmless when repeated."""
+        """Cut every connection, also those that someone waits on. Idempotent."""
         self._closed = True
         for transport, client in zip(self._transports, self._clients, strict=True):
             transport.cut()
@@ -217,7 +217,7 @@ def rows(answer: Answer, client: ConsulClient, most: int) -> Sequence[dict[str, 
     """Return the objects in a list response, or none for a 404.
 
     Raises:
-        ClusterUnavailable: Raised when the answer is something else.
+        ClusterUnavailable: The answer is something else.
     """
     if answer.status == NOT_FOUND:
         return ()

@@ -6,7 +6,7 @@
     NAME/cluster/locks/HASH      held by the lock's session
     NAME/cluster/bus/BUCKET/N    a broadcast; a bucket has 32
 
-A number that fences is the ModifyIndex of the key when it was taken: an index of Raft's log, which only grows.
+A fencing token is the key's ModifyIndex when it was acquired: a Raft log index, which only grows.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class HeldKey(NamedTuple):
 
 
 class State(NamedTuple):
-    """The term in force, if any, and the last broadcast's number with that key's last change; 0 for none."""
+    """The current term, if any, and the last broadcast number with its key's ModifyIndex (0 if none)."""
 
     term: HeldKey | None
     newest: int
@@ -86,7 +86,7 @@ class Keys:
         """Read the cluster's id, creating it if necessary.
 
         Raises:
-            ClusterUnavailable: Raised when Consul does not answer or refuses.
+            ClusterUnavailable: Consul does not answer or refuses.
         """
         self.client = client
         self.root = f"{client.address.name}/cluster/"
@@ -112,7 +112,7 @@ class Keys:
         """Read the current term and the last broadcast's number.
 
         Raises:
-            ClusterUnavailable: Raised when Consul does not answer, or was emptied.
+            ClusterUnavailable: Consul does not answer, or was emptied.
         """
         answer = (client or self.client).get(f"kv/{self.root}state/", ("recurse", ""), *[CONSISTENT] * consistent)
         found = {key: row for each in rows(answer, self.client, _STATE_KEYS_MAX) if (key := each.get("Key")) is not None
@@ -149,7 +149,7 @@ class Keys:
 
     def free(self, path: str, held: HeldKey) -> bool:
         """Delete a key if it is unchanged since `held` was read."""
-        # delete-cas would be content with a key that is not there
+        # delete-cas would also succeed for a missing key
         index = {"Verb": "check-index", "Key": path, "Index": held.modified}
         return self.write([index, {"Verb": "delete", "Key": path}]) is not None
 
@@ -157,7 +157,7 @@ class Keys:
         """Run a transaction, and return each operation's result, or None if it was rolled back.
 
         Raises:
-            ClusterUnavailable: Raised when Consul was emptied; or it does not answer, and may have done it.
+            ClusterUnavailable: Consul was emptied; or it does not answer, and may have done it.
         """
         for _ in range(_OPENINGS):
             check = {"Verb": "check-index", "Key": self._id_key, "Index": self._id_index} if checked else None

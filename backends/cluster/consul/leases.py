@@ -1,4 +1,4 @@
-"""Leases: a session that lives as long as the TTL check of a service of its own is passed.
+"""Leases: each is a Consul session that lives while the TTL check of its own service passes.
 
 A plain session lasts at least 10 s, and up to twice its TTL. The check instead runs on the clock of the agent that
 registered it, which ends it and the lease at the TTL and reports that to Consul's servers at once.
@@ -27,7 +27,7 @@ BALANCED: Final = ("is a load balancer before several agents? A lease belongs to
                    "consul://127.0.0.1:8500")
 AGAIN_S: Final = 0.005
 _UNKNOWN_CHECK: Final = ("does not have associated TTL", "Unknown check")
-"""Consul 1.8 says so with status 500; later ones with 404."""
+"""Error texts for an unknown check. Consul 1.8 sends status 500, later versions 404."""
 _LOG: Final = logging.getLogger(__name__)
 
 
@@ -36,9 +36,9 @@ class Lease:
     """One lease.
 
     Attributes:
-        handle: names it and its service; random.
-        session: Consul's, which holds the key.
-        endpoint: the number of the agent that counts its time.
+        handle: A random name for the lease and its service.
+        session: The Consul session that holds the key.
+        endpoint: The index of the agent that runs its TTL check.
     """
 
     handle: str
@@ -60,12 +60,12 @@ class Leases:
         """Create a lease that lasts `ttl_s` from now.
 
         Raises:
-            ClusterUnavailable: Raised when none could be made; what there is of it ends by itself.
+            ClusterUnavailable: The lease could not be created. Any leftovers expire.
         """
         handle = secrets.token_hex(16)
         endpoint = register(self._client, self._service(handle), self._name, ttl_s)
         try:
-            # What was passed once is remembered over a restart of the agent; else it would begin as critical.
+            # A check that has passed once keeps its status when the agent restarts; otherwise it starts as critical.
             if not pass_check(self._client, self._service(handle), endpoint):
                 raise self._client.unavailable(f"forgot a check that it had just registered: {BALANCED}")
             return Lease(handle, self._session(handle, ttl_s, endpoint), endpoint)
@@ -106,10 +106,10 @@ class Leases:
         return known
 
     def end(self, session: str, handle: str, endpoint: int | None = None) -> None:
-        """End a lease now: what its session holds is free.
+        """End a lease now, releasing the keys that its session holds.
 
         Raises:
-            ClusterUnavailable: Raised when that is not known to be done; it ends with its ttl then.
+            ClusterUnavailable: The outcome is unknown. The lease then expires with its ttl.
         """
         answer = self._renewals.put(f"session/destroy/{session}")
         self._deregister(handle, endpoint)
@@ -117,7 +117,7 @@ class Leases:
             raise self._client.trouble(answer)
 
     def drop(self, session: str, handle: str, endpoint: int | None = None) -> None:
-        """End a lease if that can be done; else it ends with its ttl."""
+        """Try to end a lease. On failure it expires with its ttl."""
         try:
             self.end(session, handle, endpoint)
         except ClusterUnavailable as error:
@@ -140,7 +140,7 @@ def register(client: ConsulClient, service: str, name: str, ttl_s: float, *, met
     """Register or update a service with a passing TTL check, and return its agent's number.
 
     Raises:
-        ClusterUnavailable: Raised when it refuses, or does not answer.
+        ClusterUnavailable: It refuses, or does not answer.
     """
     check = {"TTL": f"{max(1, round(ttl_s * 1000))}ms", "Status": "passing",
              "DeregisterCriticalServiceAfter": REMOVED_AFTER}
@@ -155,7 +155,7 @@ def pass_check(client: ConsulClient, service: str, endpoint: int) -> bool:
     """Pass a service's check; False when the agent knows none.
 
     Raises:
-        ClusterUnavailable: Raised when the agent does not answer.
+        ClusterUnavailable: The agent does not answer.
     """
     answer = client.put(f"agent/check/pass/service:{service}", endpoint=endpoint)
     if answer.status == OK:

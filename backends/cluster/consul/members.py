@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from .client import ConsulClient
 
 _PART: Final = 500
-"""Characters of one value of a service's meta; Consul takes 512 bytes."""
+"""The maximum characters per service metadata value; Consul allows 512 bytes."""
 _PARTS_MAX: Final = 60
 _LEAVING_S: Final = 0.5
 _LOG: Final = logging.getLogger(__name__)
@@ -93,7 +93,7 @@ class Members:
 
     def version(self) -> int:
         """Return an index that changes whenever a member joins, leaves or changes, and sometimes otherwise."""
-        nobody = ("filter", 'Service.ID == "-"')  # what is asked for is the index alone
+        nobody = ("filter", 'Service.ID == "-"')  # only the index is needed
         return self._client.get(f"health/service/{self.service}", nobody).cursor
 
     def _rows(self, service: str = "") -> list[dict[str, Any]]:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class _Ready(NamedTuple):
-    """A lease that holds nothing yet; until sure_s, on this machine's clock, its check can't have ended."""
+    """An unused lease, whose TTL check can't expire before sure_s on the local clock."""
 
     lease: Lease
     ttl_s: float
@@ -34,7 +34,7 @@ class StandbyLease:
         """Create or renew the standby lease for `ttl_s` from now.
 
         Raises:
-            ClusterUnavailable: Raised when Consul lets none be made: then this node could not lead either.
+            ClusterUnavailable: No lease can be created, so this node could not lead either.
         """
         begun_s = self._clock.boot_s()
         lease = self.take(ttl_s) or self._leases.make(ttl_s)
@@ -53,7 +53,7 @@ class StandbyLease:
             known = self._leases.keep(ready.lease, ttl_s, changed=False)
         except ClusterUnavailable:  # its agent is gone: the next one is made at another
             return None
-        # As for a renewal: later than that, the agent may be telling the servers that the check has ended.
+        # As for a renewal: after sure_s, the agent may already be reporting the check as expired.
         return ready.lease if known and self._lives(ready) else None
 
     def _pop(self) -> _Ready | None:

@@ -40,7 +40,7 @@ class Transport(HTTPAdapter):
         """Use a new pool in a forked child. On a shared connection, each process could get the other's response."""
         self._lock = threading.Lock()
         self._sockets = WeakSet()
-        self._parents.append(self.poolmanager)  # collected, it would want locks that the fork may have left locked
+        self._parents.append(self.poolmanager)  # its finalizer would need locks that the fork may have left held
         self.init_poolmanager(1, self._connections)
 
     def mount(self, session: Session) -> None:
@@ -86,7 +86,7 @@ class Transport(HTTPAdapter):
         """Send, and read an answer within the limit.
 
         Raises:
-            requests.RequestException: Raised when there is none, or it is too long.
+            requests.RequestException: There is none, or it is too long.
         """
         if self._closed:
             raise NotConnected("closed", request=request)

@@ -22,10 +22,10 @@ class EtcdAddress:
     """The servers, and the name of the installation on them.
 
     Attributes:
-        shown: for messages, without user and password.
-        name: part of all keys; two installations on one etcd have two names.
-        servers: hosts and ports.
-        tls: whether connections are encrypted; the server's certificate is always checked then.
+        shown: The address for messages, without user and password.
+        name: Part of all keys; two installations on one etcd have two names.
+        servers: Hosts and ports.
+        tls: Whether connections are encrypted; the server's certificate is always checked then.
         files: PEM files by option: ca, cert, key.
     """
 
@@ -41,7 +41,7 @@ class EtcdAddress:
         """Read and validate the CA, key and certificate files.
 
         Raises:
-            InvalidArgument: Raised when they can't be read, or don't go together, as while they are written: gRPC would
+            InvalidArgument: They can't be read, or don't go together, as while they are written: gRPC would
                 end the whole process.
         """
         found = self.pem("ca"), self.pem("key"), self.pem("cert")
@@ -62,7 +62,7 @@ class EtcdAddress:
         """Read one PEM file, or return None if its option is not set.
 
         Raises:
-            InvalidArgument: Raised when it can't be read; says which.
+            InvalidArgument: It can't be read; says which.
         """
         path = self.files.get(option)
         try:

@@ -36,9 +36,9 @@ POLL_S: Final = 1.0
 MESSAGES_MAX: Final = 1_000
 MESSAGES_AGE_S: Final = 120
 """The longest retention of a broadcast. The shortest is half of it."""
-_TRIM: Final = 50  # deleted beyond the bound at once, so that not each broadcast has to
-_DELETES_MAX: Final = 100  # etcd takes 128 parts in a transaction
-_LARGE: Final = 10  # what others wrote is 1.5 MiB at most: so many fit into an answer
+_TRIM: Final = 50  # old broadcasts are deleted this many at a time, not on every send
+_DELETES_MAX: Final = 100  # etcd allows 128 operations per transaction
+_LARGE: Final = 10  # this many values of the maximum size (1.5 MiB) fit into a response
 _LOG: Final = logging.getLogger(__name__)
 
 
@@ -54,7 +54,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         self._messages, self._sent = self._at + b"message/", self._at + b"sent"
         self._lock = threading.Lock()
         self._leases: dict[str, tuple[int, int]] = {}  # by boot id: the seconds that were asked for, and the lease
-        self._message_lease = (0, 0.0)  # and until when new messages go there
+        self._message_lease = (0, 0.0)  # the lease for new messages, and until when it is used
         self._follower = Follower(self, "callboard-etcd-cluster", POLL_S)
         watched = [ask.watch(self._term_key, prefix=False), ask.watch(self._nodes, prefix=True),
                    ask.watch(self._sent, prefix=False)]
@@ -219,7 +219,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
             found = self._act(do=[ask.oldest(self._messages, limit, number)]).parts[0].kvs
         except AnswerTooLarge:
             found = self._act(do=[ask.oldest(self._messages, min(limit, _LARGE), number)]).parts[0].kvs
-            self._follower.ring()  # for the rest
+            self._follower.ring()  # to read the rest
         return [(int(kv.create_revision), bytes(kv.value) if len(kv.value) <= BROADCAST_MAX_BYTES else None)
                 for kv in found]
 
@@ -230,7 +230,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         return (term and term.create_revision, done.parts[1].count, last and last.mod_revision), None
 
     def close(self) -> None:
-        """Close connections and end the threads; harmless when repeated."""
+        """Close connections and end the threads. Idempotent."""
         self._notifier.close()
         self._follower.close()
         for client in (self._hearing, self._renewals, self._client):
@@ -241,8 +241,8 @@ def open_etcd_cluster(url: str, timeout_s: float = TIMEOUT_S) -> EtcdCluster:
     """Open the cluster on etcd, creating it if necessary.
 
     Args:
-        url: see `callboard.backends.cluster.etcd.address.parse_address`.
-        timeout_s: how long an answer may take, at all servers together.
+        url: See `callboard.backends.cluster.etcd.address.parse_address`.
+        timeout_s: How long an answer may take, at all servers together.
 
     Raises:
         InvalidArgument: The address is not a valid etcd address, or a certificate file can't be read.

@@ -40,7 +40,7 @@ _NO_VOTE: Final = "not supported for learner"
 
 
 class LeaseGone(ClusterUnavailable):
-    """Raised when etcd knows no such lease, or no more."""
+    """Raised when a lease is unknown to etcd or has expired."""
 
 
 class AnswerTooLarge(ClusterUnavailable):
@@ -65,7 +65,7 @@ class Login:
         return bool(self.address.user)
 
     def ask(self, server: Server, timeout_s: float) -> None:
-        """Have this server give a token. Raises grpc.RpcError."""
+        """Get an authentication token from this server. Raises grpc.RpcError."""
         def authenticate() -> Any:
             request = etcdrpc.AuthenticateRequest(name=self.address.user, password=self.address.password)
             return server.auth.Authenticate(request, timeout=timeout_s)
@@ -74,7 +74,7 @@ class Login:
 
 
 class Server:
-    """One of etcd's servers: a connection that is its client's own."""
+    """A client's own connection to one etcd server."""
 
     def __init__(self, host: str, port: int, credentials: Any, timeout_s: float) -> None:
         """Set up the channel, which connects on first use."""
@@ -104,11 +104,11 @@ class EtcdClient:
         """Create the client without connecting.
 
         Args:
-            login: of the cluster.
-            timeout_s: how long a call may take, at all servers together.
+            login: The cluster's credentials.
+            timeout_s: How long a call may take, at all servers together.
 
         Raises:
-            InvalidArgument: Raised when a certificate's file can't be read.
+            InvalidArgument: A certificate's file can't be read.
         """
         self.login = login
         self._timeout_s = timeout_s
@@ -179,7 +179,7 @@ class EtcdClient:
         return _told(error)
 
     def close(self) -> None:
-        """Close all connections; calls under way fail. Harmless when repeated."""
+        """Close all connections; calls under way fail. Idempotent."""
         self._closed = True
         for server in self._servers:
             server.endpoint.close()

@@ -54,7 +54,7 @@ class EtcdNotifier:
                 self._thread = started(self._run, "callboard-etcd-bells")
 
     def close(self) -> None:
-        """End the thread, and wait for it up to 5 s, unless it is this one. Harmless when repeated."""
+        """End the thread, and wait for it up to 5 s, unless it is this one. Idempotent."""
         with self._lock:
             self._closing.set()
             if self._stream is not None:
@@ -76,7 +76,7 @@ class EtcdNotifier:
 
     def _heard_no_more(self, error: Any) -> None:
         if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-            return  # its time was over
+            return  # the call reached its deadline
         _LOG.debug("no notifications from etcd, trying again: %s", self._client.failed(error))
 
     def _hear(self) -> None:

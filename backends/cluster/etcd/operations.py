@@ -99,7 +99,7 @@ class EtcdOperations:
         self._act(ask.modified(kv.key, kv.mod_revision), do=[ask.delete(kv.key)])
 
     def _revoke(self, lease: int, client: EtcdClient | None = None) -> None:
-        """End a lease that nobody needs; where that fails, its time ends it."""
+        """Revoke an unused lease. On failure it expires by itself."""
         try:
             if lease:
                 (client or self._client).revoke(lease)

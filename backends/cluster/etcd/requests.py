@@ -63,12 +63,12 @@ def oldest(prefix: bytes, limit: int, after: int = 0, *, keys_only: bool = False
 
 
 def put(key: bytes, value: bytes, lease: int = 0) -> Any:
-    """Write a key; the answer has what it was before."""
+    """Write a key; the response has its previous value."""
     return etcdrpc.RequestOp(request_put=etcdrpc.PutRequest(key=key, value=value, lease=lease, prev_kv=True))
 
 
 def delete(key: bytes) -> Any:
-    """Delete a key; the answer has what it was."""
+    """Delete a key; the response has its previous value."""
     return etcdrpc.RequestOp(request_delete_range=etcdrpc.DeleteRangeRequest(key=key, prev_kv=True))
 
 

@@ -23,7 +23,7 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 class _Held(NamedTuple):
-    """A term in force, its key as it was found, and the term of etcd's own leader then."""
+    """A current term, its key as read, and etcd's Raft term at that time."""
 
     term: Term
     kv: Any
@@ -38,7 +38,7 @@ class EtcdTerms(EtcdOperations):
         super().__init__(client, renewals)
         self._term_key = self._at + b"term"
         self._doubtful: set[int] = set()
-        self._kept = ("", 0)  # of the last term that was granted or renewed here: its handle and lease
+        self._kept = ("", 0)  # the handle and lease of the last term granted or renewed here
 
     def _campaign(self, owner: str, ttl_s: float) -> Term | None:
         for doubtful in tuple(self._doubtful):  # its reply was lost, so it may hold a term that no node uses

@@ -35,7 +35,7 @@ class Link(DirectDispatchStore):
         """Return a copy with its own connection, which shares the entries and notifications."""
         other, database = copy(self), copy(self._database)
         cast("_Pooled", database).pool = self.pool.another()
-        other._database = database  # noqa: SLF001 - of this class
+        other._database = database  # noqa: SLF001 - same class
         return other
 
 
@@ -90,7 +90,7 @@ class ServerCluster(KvCluster):
         self._follower.hear(self._links[0].listen)
 
     def close(self) -> None:
-        """Close connections and end the threads; harmless when repeated."""
+        """Close connections and end the threads. Idempotent."""
         self._follower.close()
         self._closed = True
         for link in self._links:

@@ -52,8 +52,8 @@ class MariadbCluster(ServerCluster):
             poll_s: The poll interval, which bounds the delay after a lost notification.
 
         Raises:
-            InvalidArgument: Raised when the address can't be read.
-            ClusterUnavailable: Raised when the server can't be reached, or this user can't make the tables.
+            InvalidArgument: The address can't be read.
+            ClusterUnavailable: The server can't be reached, or this user can't make the tables.
         """
         address = parse_address(url)
         with guarded():

@@ -57,8 +57,8 @@ class PostgresqlCluster(ServerCluster):
             poll_s: The poll interval, which bounds the delay after a lost notification.
 
         Raises:
-            InvalidArgument: Raised when the address can't be read.
-            ClusterUnavailable: Raised when the server can't be reached, or this user can't make the tables.
+            InvalidArgument: The address can't be read.
+            ClusterUnavailable: The server can't be reached, or this user can't make the tables.
         """
         address = PostgresqlAddress(url, CONNECT_TIMES * timeout_s)
         with guarded():

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 TIMEOUT_S: Final = 2.0
 MAIN_S: Final = 4.0
-"""Timeout of the session that holds nothing: how soon a dead connection is given up."""
+"""The timeout of the main session, which holds no leases. It bounds the detection of a dead connection."""
 _OPEN_TRIES: Final = 5
 _LOG: Final = logging.getLogger(__name__)
 
@@ -103,7 +103,7 @@ class ZookeeperCluster(ClusterBase):
     # Locks
 
     def _acquire_lock(self, key: str, holder: str, ttl_s: float) -> LockToken | None:
-        """Take a lock for at most ttl_s; its holder gets the same lock again, for ttl_s from now.
+        """Acquire a lock for at most ttl_s. If the holder calls again, the lock is renewed for ttl_s.
 
         The token's ttl_s is what can be trusted: not longer than the session that holds the lock.
         """
@@ -163,7 +163,7 @@ class ZookeeperCluster(ClusterBase):
         self._follower.ring()
 
     def close(self) -> None:
-        """End the sessions, and so all that they hold, and the threads; harmless when repeated."""
+        """End the sessions, and so all that they hold, and the threads. Idempotent."""
         self._closed = True
         self._follower.close()
         self._alarms.close()
@@ -176,8 +176,8 @@ def open_zookeeper_cluster(url: str, timeout_s: float = TIMEOUT_S) -> ZookeeperC
     """Open the cluster on a ZooKeeper ensemble, creating it if necessary.
 
     Args:
-        url: see `callboard.backends.cluster.zookeeper.address.parse_address`.
-        timeout_s: how long connecting, and each answer, may take.
+        url: See `callboard.backends.cluster.zookeeper.address.parse_address`.
+        timeout_s: How long connecting, and each answer, may take.
 
     Raises:
         InvalidArgument: The address is not a valid ZooKeeper address.

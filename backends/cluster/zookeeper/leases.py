@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from .session import Session
 
 RUNGS_S: Final = (1.0, 2.0, 3.0, 5.0, 10.0, 20.0, 30.0)
-"""Sessions' timeouts: a lease is on the longest that is not longer than its ttl."""
+"""The session timeouts. A lease uses the longest that does not exceed its ttl."""
 _TRIES: Final = 20
 _AGAIN_S: Final = 1.0
 _JOIN_S: Final = 5.0

@@ -17,11 +17,11 @@ if TYPE_CHECKING:
     from .session import Session
 
 MESSAGES_MAX: Final = 1_000
-"""ZooKeeper keeps them in memory: 64 MiB at most."""
+"""The maximum retained broadcasts. ZooKeeper holds them in memory: 64 MiB at most."""
 MESSAGES_AGE_S: Final = 600.0
 PRUNE_S: Final = 10.0
 """The interval at which a sender prunes broadcasts that are too old or that others left behind."""
-_PRUNE_MAX: Final = 200  # nodes that one pruning looks at
+_PRUNE_MAX: Final = 200  # znodes examined per pruning pass
 _LOG: Final = logging.getLogger(__name__)
 _clock = SystemClock()
 

@@ -71,7 +71,7 @@ def check(path: str) -> Request:
 
 
 def change(fill: Callable[[Any], object]) -> Request:
-    """Do all that `fill` adds to a transaction, or nothing."""
+    """Run the operations that `fill` adds as one atomic transaction."""
 
     def ask(client: Any) -> Any:
         act = client.transaction()

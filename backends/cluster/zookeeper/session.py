@@ -67,7 +67,7 @@ class _Reasons(logging.Logger):
         self.last = "no answer"
 
     def handle(self, record: logging.LogRecord) -> None:
-        """Keep a warning."""
+        """Remember the latest warning."""
         self.last = record.getMessage()[:200]
 
 
@@ -93,7 +93,7 @@ class _Connection(ConnectionHandler):  # type: ignore[misc]  # kazoo has no type
         read_ms, connect_ms = super()._connect(host, hostip, port)
         self.granted_s = read_ms * 1.5 / 1000  # kazoo keeps two thirds of it only
         self._sent.clear()
-        self.contact_s, self.doubted_s = asked_s, -math.inf  # the ensemble's leader itself took the session in, or back
+        self.contact_s, self.doubted_s = asked_s, -math.inf  # the ensemble's leader has just accepted the session
         return read_ms, connect_ms
 
     def _authenticate_with_sasl(self, host: str, timeout: float) -> None:
@@ -105,7 +105,7 @@ class _Connection(ConnectionHandler):  # type: ignore[misc]  # kazoo has no type
     def _invoke(self, timeout: float, request: Any, xid: int | None = None) -> Any:
         """Send a handshake request with our own timeout, as a starting server may accept it and never reply.
 
-        kazoo would wait for as long as the session lasts, and have lost it then.
+        kazoo would wait for the whole session timeout, and so lose the session.
         """
         return super()._invoke(min(timeout, self.handler.connect_s), request, xid)
 
@@ -119,7 +119,7 @@ class _Connection(ConnectionHandler):  # type: ignore[misc]  # kazoo has no type
             now_s = _clock.boot_s()
             if now_s - self.contact_s > self.granted_s * _SILENT_SHARE:
                 self.doubted_s = now_s
-            self.contact_s = self._sent.popleft()  # when it was sent: an answer may have lain here for long
+            self.contact_s = self._sent.popleft()  # the send time: the response may have been buffered for long
         return found
 
 
@@ -177,7 +177,7 @@ class Session:
         """Connect, and complete one round trip.
 
         Raises:
-            ClusterUnavailable: Raised when that takes too long.
+            ClusterUnavailable: That takes too long.
         """
         self.ask(sync("/"))
 
@@ -185,9 +185,9 @@ class Session:
         """Send requests in order, and return their replies. Errors about znodes are returned, not raised.
 
         Raises:
-            SessionOver: Raised when the session has ended.
-            Refused: Raised when the server refuses what was asked.
-            ClusterUnavailable: Raised when there is no answer in time: what was asked may have been done, or may be
+            SessionOver: The session has ended.
+            Refused: The server refuses what was asked.
+            ClusterUnavailable: There is no answer in time: what was asked may have been done, or may be
                 done soon.
         """
         ends_s = time.monotonic() + self._timeout_s
@@ -210,7 +210,7 @@ class Session:
         """Check that the server's last reply can be trusted for the session's timeout.
 
         Raises:
-            ClusterUnavailable: Raised when it may be about to end the session.
+            ClusterUnavailable: It may be about to end the session.
         """
         doubted_s = self._client._connection.doubted_s  # noqa: SLF001 - our own handler's
         if _clock.boot_s() - doubted_s < self.granted_s * _DOUBT_SHARE:
@@ -223,7 +223,7 @@ class Session:
             request(self._client).rawlink(done)
 
     def close(self) -> None:
-        """End the session, and with it what it holds; harmless when repeated. Takes up to the session's timeout."""
+        """End the session, and with it what it holds. Idempotent. Takes up to the session's timeout."""
         with self._starting:
             self._closed = True
             client = self._client

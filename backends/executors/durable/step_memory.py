@@ -244,7 +244,7 @@ class StepMemory:
 
     def _store_large(self, name: str, new: dict[str, bytes]) -> None:
         """Store a large result separately, and replace it by a reference. A failure does not block other steps."""
-        from callboard.core.kv.large_results import store_large  # noqa: PLC0415 - for such steps alone
+        from callboard.core.kv.large_results import store_large  # noqa: PLC0415 - only needed for such steps
 
         try:
             new[name] = store_large(store_of_jobs(), self.run, new[name], name)

@@ -192,6 +192,6 @@ def whole_result(data: bytes) -> bytes:
     """See `callboard.core.kv.large_results.whole`."""
     if reference_in(data) is None:
         return data
-    from callboard.core.kv.large_results import whole  # noqa: PLC0415 - for such results alone
+    from callboard.core.kv.large_results import whole  # noqa: PLC0415 - only needed for such results
 
     return whole(store_of_jobs(), data)

@@ -89,7 +89,7 @@ class RedisNotifier:
         return self._own in self._heard
 
     def close(self) -> None:
-        """End the threads; harmless when repeated."""
+        """End the threads. Idempotent."""
         with self._wake:
             self._closed = True
             connection = self._connection

@@ -39,7 +39,7 @@ NEVER_RELEASED: Final = {2: 2, 1002: 2, 3: 3, 1003: 3}
 
 
 class Refusal(Exception):
-    """Raised when a script refused for a reason that its caller knows."""
+    """Raised when a Lua script refuses an operation for a reason that its caller handles."""
 
     def __init__(self, why: str, details: Sequence[Any]) -> None:
         """Store the reason and its details."""

@@ -20,8 +20,8 @@ class Versions(NamedTuple):
     """A database's schema versions. Both are 0 if it has no callboard tables.
 
     Attributes:
-        has: the version of its tables, from `callboard_schema`.
-        needs: the oldest version that may work on them, from `callboard_store`.
+        has: The version of its tables, from `callboard_schema`.
+        needs: The oldest version that may work on them, from `callboard_store`.
     """
 
     has: int = 0

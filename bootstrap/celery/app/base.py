@@ -130,7 +130,7 @@ class Celery:
 
     # Settings
 
-    def config_from_object(self, obj: Any, silent: bool = False, force: bool = False,  # noqa: FBT001, FBT002 - as users call it
+    def config_from_object(self, obj: Any, silent: bool = False, force: bool = False,  # noqa: FBT001, FBT002 - Celery's signature
                            namespace: str | None = None) -> None:
         """Load settings from an object when they are first needed.
 
@@ -146,7 +146,7 @@ class Celery:
         if force:
             self.conf.set_by_project()
 
-    def config_from_envvar(self, variable_name: str, silent: bool = False, force: bool = False) -> None:  # noqa: FBT001, FBT002 - as users call it
+    def config_from_envvar(self, variable_name: str, silent: bool = False, force: bool = False) -> None:  # noqa: FBT001, FBT002 - Celery's signature
         """Load settings from the module that an environment variable names.
 
         Args:
@@ -168,7 +168,7 @@ class Celery:
         given: Any = settings() if callable(settings) else settings
         self.conf.add_defaults(given)
 
-    def autodiscover_tasks(self, packages: Any = None, related_name: str = "tasks", force: bool = False) -> None:  # noqa: FBT001, FBT002 - as users call it
+    def autodiscover_tasks(self, packages: Any = None, related_name: str = "tasks", force: bool = False) -> None:  # noqa: FBT001, FBT002 - Celery's signature
         """Make nodes import the task modules of packages.
 
         Args:
@@ -275,7 +275,7 @@ class Celery:
     def Task(self, value: Any) -> None:  # noqa: N802 - Celery's name
         self._task_class = value
 
-    def finalize(self, auto: bool = False) -> None:  # noqa: FBT001, FBT002 - as users call it
+    def finalize(self, auto: bool = False) -> None:  # noqa: FBT001, FBT002 - Celery's signature
         """Create all pending tasks now, including those of `shared_task`."""
         del auto
         if self.finalized:

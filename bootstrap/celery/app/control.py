@@ -31,7 +31,7 @@ class Control:
         """Bind the commands to an app."""
         self._app = app
 
-    def revoke(self, task_id: Any, destination: Any = None, terminate: bool = False, signal: Any = None,  # noqa: FBT001, FBT002 - as users call it
+    def revoke(self, task_id: Any, destination: Any = None, terminate: bool = False, signal: Any = None,  # noqa: FBT001, FBT002 - Celery's signature
                **_: Any) -> None:
         """Cancel tasks by id. Running tasks are cancelled only with `terminate`."""
         del destination, signal

@@ -13,7 +13,7 @@ from callboard.celery.exceptions import NotKept
 class TaskFormatter(logging.Formatter):
     """A formatter that provides `%(task_name)s` and `%(task_id)s`. Both are `???` outside of a task."""
 
-    def __init__(self, fmt: str | None = None, use_color: bool = True, **more: Any) -> None:  # noqa: FBT001, FBT002 - as users call it
+    def __init__(self, fmt: str | None = None, use_color: bool = True, **more: Any) -> None:  # noqa: FBT001, FBT002 - Celery's signature
         """As `logging.Formatter`; there are no colours."""
         del use_color
         super().__init__(fmt, **more)

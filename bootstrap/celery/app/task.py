@@ -293,7 +293,7 @@ class Task:
             raise TypeError(f"{self.name}{taken}: {error}") from None
 
     def apply(self, args: Any = None, kwargs: Any = None, link: Any = None, link_error: Any = None,
-              task_id: str | None = None, retries: int = 0, throw: bool | None = None, **options: Any) -> EagerResult:  # noqa: FBT001 - as users call it
+              task_id: str | None = None, retries: int = 0, throw: bool | None = None, **options: Any) -> EagerResult:  # noqa: FBT001 - Celery's signature
         """Run a call synchronously in this process, as a node would.
 
         Args:
@@ -362,7 +362,7 @@ class Task:
 
     # Within a run
 
-    def retry(self, args: Any = None, kwargs: Any = None, exc: BaseException | None = None, throw: bool = True,  # noqa: FBT001, FBT002 - as users call it
+    def retry(self, args: Any = None, kwargs: Any = None, exc: BaseException | None = None, throw: bool = True,  # noqa: FBT001, FBT002 - Celery's signature
               eta: datetime | None = None, countdown: float | None = None, max_retries: int | None = None,
               **options: Any) -> Retry:
         """Retry the current call: `raise self.retry(countdown=60)`.
@@ -433,7 +433,7 @@ class Task:
         """Wait for the task's replacement, if any. Internal: see `callboard.celery.replacing`."""
         return replacing.result_of_replacement(self, request)
 
-    def add_to_chord(self, sig: Any, lazy: bool = False) -> Any:  # noqa: FBT001, FBT002 - as users call it
+    def add_to_chord(self, sig: Any, lazy: bool = False) -> Any:  # noqa: FBT001, FBT002 - Celery's signature
         """Add a signature to the header of this task's chord, and return its `AsyncResult`. `lazy` is unsupported."""
         return replacing.add_to_chord(self, sig, lazy=lazy)
 

@@ -94,7 +94,7 @@ def named(origin: str) -> Member:
 def member_of(holder: Any, name: str) -> Member:
     """Look up an attribute. Only an app's properties are evaluated: those of results would query a store."""
     found = inspect.getattr_static(holder, name, _ABSENT)
-    if found is _ABSENT and isinstance(holder, (Celery, Task)) and name in vars(Proxy):  # they are used through one
+    if found is _ABSENT and isinstance(holder, (Celery, Task)) and name in vars(Proxy):  # accessed via a Proxy
         return Member(exists=True, value=vars(Proxy)[name])
     inner = found.fget if isinstance(found, property) else getattr(found, "__func__", found)
     if refusal := _refusal(inner, holder):

@@ -29,7 +29,7 @@ class Flavor(NamedTuple):
     Attributes:
         name: of its dialect.
         title: for messages.
-        version_min: the oldest version that callboard is tested with.
+        version_min: The oldest version that callboard is tested with.
         collation: compares texts byte by byte, trailing spaces included.
         settings: session variables that only this kind needs.
     """

@@ -78,7 +78,7 @@ class Command(BaseCommand):
 
 def _serve_reloading() -> int:
     """Run the reloader. This process only watches, so each new node rereads the settings."""
-    from callboard.runtime.reload import folders_of, serve_reloading  # noqa: PLC0415 - for development alone
+    from callboard.runtime.reload import folders_of, serve_reloading  # noqa: PLC0415 - only needed for development
 
     command = [*map(str, get_child_arguments()), _WATCHED]
     return serve_reloading((), folders_of(_own_modules()), partial(click.echo, err=True), command)
