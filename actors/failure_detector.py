@@ -70,7 +70,7 @@ class FailureDetector:
 
     def _seen(self, sessions: tuple[SessionView, ...], members: tuple[str, ...] | None) -> Mapping[SessionId, int]:
         return failure_detector.absences(self._absent or {}, sessions, members, self._parts.info.boot_id,
-                                  self._parts.deposed[0])
+                                         self._parts.deposed[0])
 
     def trusted(self, survey: Survey, watch: Watch) -> Survey:
         """Return the survey without suspected sessions, and log changes of suspicion."""

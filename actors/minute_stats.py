@@ -46,7 +46,7 @@ def note_waiting(store: JobStore) -> Sequence[QueueCounts]:
     waits = within_hours(waits, openings(store)) if waits else waits
     since_ms = {queue: one.due_since_ms for queue, one in waits.items() if one.due_since_ms is not None}
     said = MinuteEntry(minute_of(folded.now_ms, round(MINUTE_S * 1000)), "",
-                      leaders_note(as_backlogs(counts, waits), since_ms, folded.now_ms))
+                       leaders_note(as_backlogs(counts, waits), since_ms, folded.now_ms))
     store.note([minute_change(said), fold(store, folded)])
     return counts
 

@@ -75,7 +75,7 @@ class Rerouter:
         self._tell(found, survey)
         found = found._replace(shelves=tuple(shelf for shelf in found.shelves if shelf.queue not in closed))
         plan, more = unroutable.unshelve(found, trusted.sessions, emptying, max_batch=self._assigner.most,
-                                      offered=self._offers(found, now_s))
+                                         offered=self._offers(found, now_s))
         again_s = self._again_s(found, plan) if more or not plan.empty else None
         took_s = self._parts.clock.boot_s() - now_s
         self._look_at_s = now_s + max(self._pause_s if again_s is None else again_s, _SHARE * took_s)

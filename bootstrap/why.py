@@ -51,11 +51,11 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None) ->
     steps_asleep = sleepers_in(store, row.id, plan.steps) if plan is not None and row.name == FLOW_NAME else ()
     failed_flow = store.job(flow_of(row.id)) if plan is not None and plan.root is Root.FAILED else None
     around = WaitContext(now_ms, store.fence(), counts, client.living(), shelves,
-                          ends_ms=None if ends_s is None else ends_s * 1000,
-                          plan=plan, line=_line_of(store, row),
-                          hours=openings(store, [row.queue]).get(row.queue), asleep=_asleep(store, row),
-                          steps_asleep=tuple(steps_asleep), parent=parent_id(store, row.id) or "",
-                          follows=_key_ahead_of(store, row), remedy=remedy_of(store, failed_flow or row))
+                         ends_ms=None if ends_s is None else ends_s * 1000,
+                         plan=plan, line=_line_of(store, row),
+                         hours=openings(store, [row.queue]).get(row.queue), asleep=_asleep(store, row),
+                         steps_asleep=tuple(steps_asleep), parent=parent_id(store, row.id) or "",
+                         follows=_key_ahead_of(store, row), remedy=remedy_of(store, failed_flow or row))
     reason = why(row, around)
     if row.state in LIVE and row.state is not JobState.WAITING and (holder := _turn_before(store, row)):  # a follower
         return reason._replace(code="serial", sentence=told_turn(serial_key(row.gate) or "", holder))
@@ -103,7 +103,7 @@ def _line_of(store: JobStore, row: JobRecord) -> WaitingJob | None:
     own = about_of(first[ahead].about).keys if ahead < len(first) else ()
     keys = read_keys(store, filter(None, (key_of_line(row.line), *own)))
     return WaitingJob(row.line, row.place, list(keys.rows.values()), ahead, own,
-                  _turn_before(store, row) if serial_of_line(row.line) else "")
+                      _turn_before(store, row) if serial_of_line(row.line) else "")
 
 
 def _last_step_down(client: Client) -> str:

@@ -160,7 +160,7 @@ class Encryptor:
             if self._plain:
                 return data
             raise OtherKey(f"the {what} of job {owner!r} are not encrypted, but this process has a payload key; "
-                             "until old jobs have finished, let CALLBOARD_PAYLOAD_KEY end with ,plain")
+                           "until old jobs have finished, let CALLBOARD_PAYLOAD_KEY end with ,plain")
         key = self._keys.get(data[len(SEALED) : len(SEALED) + _KEY_ID])
         if key is None:
             raise OtherKey(f"the {what} of job {owner!r} are encrypted with another payload key than this process has")

@@ -86,7 +86,7 @@ def _of_django(value: Any) -> Any:
     if type(value).__module__ == "django.utils.functional":
         return str(value)
     raise EncodeError(f"{type(value).__name__} is not plain data, and can't be sent to a node: {quoted(value)}; send "
-                         "what it is made of, such as an id")
+                      "what it is made of, such as an id")
 
 
 def _key(key: object) -> str:

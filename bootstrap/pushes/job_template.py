@@ -183,7 +183,7 @@ class JobTemplate:
             RESULT_TTL_S if options.result_ttl_s is None else options.result_ttl_s,
             None if options.limit is None and options.tenant is None and options.serial is None else pack_about(
                 KeySpec(self._queue, options.limit or (), options.tenant, options.priority or 0, _may_wait(options),
-                      options.serial or "")),
+                        options.serial or "")),
         )
 
     @property

@@ -221,7 +221,7 @@ class Site:
 
     def _context(self, request: Request, person: Person) -> PageContext:
         return PageContext(self._client, self._reads.round(), self._kept, self._tasks, person, Times.of(request),
-                    Links.of(request), dict(request.query_params))
+                           Links.of(request), dict(request.query_params))
 
     async def _page(self, path: str, answer: Callable[[str, Request, PageContext], Response],
                     request: Request) -> Response:

@@ -317,20 +317,20 @@ def _to_jobs(to: Links, fields: Fields) -> str:
 ORDERS: Final[dict[str, Command]] = {
     "pause": Command(Role.OPERATE, _pause, gives(lambda f: SetPaused(field(f, "queue"), paused=True)), _to_queue),
     "resume": Command(Role.OPERATE, lambda f: Ask("resume", "Resume", "", {"queue": field(f, "queue")}, tone="main"),
-                    gives(lambda f: SetPaused(field(f, "queue"), paused=False)), _to_queue),
+                      gives(lambda f: SetPaused(field(f, "queue"), paused=False)), _to_queue),
     "scale": Command(Role.OPERATE, lambda f: Ask("scale", "Set", "", {"queue": field(f, "queue")}),
-                   gives(lambda f: Scale(field(f, "queue"), number_in(f, "slots"))), _to_queue),
+                     gives(lambda f: Scale(field(f, "queue"), number_in(f, "slots"))), _to_queue),
     "unscale": Command(Role.OPERATE, lambda f: Ask("unscale", "Clear override", "", {"queue": field(f, "queue")}),
-                     gives(lambda f: Scale(field(f, "queue"), None)), _to_queue),
+                       gives(lambda f: Scale(field(f, "queue"), None)), _to_queue),
     "limit": Command(Role.OPERATE, lambda f: Ask("limit", "Set", "", {"queue": field(f, "queue")}), gives(_limits),
-                   _to_queue),
+                     _to_queue),
     "purge": Command(Role.DELETE, _purge, gives(lambda f: PurgeQueue(field(f, "queue"))), _to_queue),
     "drain": Command(Role.OPERATE, _drain, gives(lambda f: DrainNode(field(f, "node"))), to_page("nodes")),
     "undrain": Command(Role.OPERATE, lambda f: Ask("undrain", "Give it jobs again", "", {"node": field(f, "node")}),
-                     gives(lambda f: DrainNode(field(f, "node"), draining=False)), to_page("nodes")),
+                       gives(lambda f: DrainNode(field(f, "node"), draining=False)), to_page("nodes")),
     "run": Command(Role.OPERATE, _run, _run_now, to_page("schedule")),
     "pause-entry": Command(Role.OPERATE, _pause_entry, gives(lambda f: PauseSchedule(field(f, "entry"))),
-                         to_page("schedule")),
+                           to_page("schedule")),
     "resume-entry": Command(
         Role.OPERATE, lambda f: Ask("resume-entry", "Resume", "", {"entry": field(f, "entry")}, tone="main"),
         gives(lambda f: PauseSchedule(field(f, "entry"), paused=False)), to_page("schedule")),
@@ -342,9 +342,9 @@ ORDERS: Final[dict[str, Command]] = {
     "send": Command(Role.OPERATE, _answer, _send, _to_asker),
     "retry": Command(Role.OPERATE, _retry, retry, _to_jobs),
     "cancel": Command(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits ends at once, what runs is "
-                                                               "stopped.", "fail", typed=True), cancel, _to_jobs),
+                                                                 "stopped.", "fail", typed=True), cancel, _to_jobs),
     "forget": Command(Role.DELETE, _of_jobs("forget", "Forget", "Forget {}? That can't be taken back.", "fail",
-                                          typed=True), forget, _to_jobs),
+                                            typed=True), forget, _to_jobs),
 }
 
 

@@ -97,7 +97,7 @@ def _onward(look: PageContext, query: Query, found: Found, skip: int) -> search_
     if not found.next:
         return None
     return search_links.SearchLink("Search further" if query.searches else "The next ones",
-                      look.to.page("jobs", q=query.text, after=found.next))
+                                   look.to.page("jobs", q=query.text, after=found.next))
 
 
 def _count(look: PageContext, query: Query) -> int:

@@ -107,6 +107,6 @@ def _plain(order: str, label: str) -> Callable[[Fields], Ask]:
 bring({
     STOP: Command(Role.OPERATE, _plain(STOP, "Stop"), _stop, _back),
     START: Command(Role.OPERATE, _plain(START, "Start now"), gives(lambda f: StopKey(field(f, "key"), stopped=False)),
-                 _back),
+                   _back),
     LIMIT: Command(Role.OPERATE, _plain(LIMIT, "Set"), gives(limit_command), _back),
 })

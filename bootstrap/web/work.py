@@ -88,7 +88,7 @@ def _of_key(look: PageContext, name: str) -> dict[str, Any]:
         "tenants": one.tenants,
         "read": sum(callers.waiting for callers in one.callers), "worst": _worst(view, one.apart),
         "stop": key_commands.button(key_commands.STOP, "Change the stop" if own else f"Stop {name}", name,
-                                 key_commands.stop_fields(own), "main"),
+                                    key_commands.stop_fields(own), "main"),
         "choices": [*((minutes, f"{words} later" if later else f"for {words}") for minutes, words in _CHOICES),
                     (key_commands.NEVER, "until further notice")],
         "reason": own.reason if own else "", "reason_max": REASON_MAX,

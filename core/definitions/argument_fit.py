@@ -77,7 +77,7 @@ def more_needs(signature: inspect.Signature, annotations: Annotations, calls: In
     typed = [f"{name}{AS}{kind}" for name, annotation in annotations.types.items()
              for kind in (AS_ANNOTATED, *map(label, members(annotation))) if kind not in KNOWN and kind != "NoneType"]
     parts = [f"{name}{FIELD}{one}" for name, annotation in annotations.types.items() for kind in members(annotation)
-              for one in sorted(_fields(kind))]
+             for one in sorted(_fields(kind))]
     inner = () if calls is None else _met(calls)
     return (_just(signature), *stars, *dict.fromkeys([*typed, *parts]), *inner)
 

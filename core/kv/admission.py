@@ -76,7 +76,7 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
         found = self.notes([ask_guard(GATES), InList(HOLDS), *_KEYS], epoch, lengths_of=TURN)
         guard, let_in, *keys = found.notes
         return AdmissionView(_rows(let_in), dict(self.lines([], lengths_of=FOR_GATE).lengths), keys_in(*keys),
-                        hold_guard(GATES, guard).version, read_tickets(self, found.lengths))
+                             hold_guard(GATES, guard).version, read_tickets(self, found.lengths))
 
     def in_line(self, line: str, limit: int) -> tuple[LimitedRow, ...]:
         """Return the first jobs of a wait list."""
@@ -103,7 +103,7 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
                            Change(expects=guard, hears=heard), own], epoch)
         moved = [*(gone if noted.done[0] else ()), *compress(others, noted.done[1:])]
         return AdmissionReceipt(frozenset(step.row.id for step in moved), noted.ready,
-                           noted.version if noted.done[-1] else None)
+                                noted.version if noted.done[-1] else None)
 
     def throttle(self, job_id: str, after_s: float) -> None:
         """Report through the change feed that a job was throttled, so nothing starts under its keys for `after_s`."""

@@ -58,7 +58,7 @@ class FlowStore(KvStore, Protocol):
         news, (due, calls, sagas) = found.news[:limit], found.notes
         flows = list(dict.fromkeys([*flows_in(news), *also, *(note.id for note in due)]))
         return FlowChanges(news, _rows(self, flows, due), len(found.news) > limit, frozenset(note.id for note in due),
-                        calls, found.now_ms, sagas[0].place if sagas else None)
+                           calls, found.now_ms, sagas[0].place if sagas else None)
 
     def flow(self, flow_id: str) -> FlowRow | None:
         """Return a workflow as the leader last wrote it or as it was pushed, or None if it does not exist."""

@@ -112,7 +112,7 @@ def unpack_about(data: bytes) -> KeySpec:
         match found:
             case [str(queue), list(keys), tenant, int(priority), *more]:
                 return KeySpec(queue, keys_of(keys) or (), None if tenant is None else tenant_of(tenant), priority,
-                             bool(more) and more[0] is True, *_serial_in(more))
+                               bool(more) and more[0] is True, *_serial_in(more))
             case _:
                 pass
     except (InvalidArgument, TypeError) as error:

@@ -65,4 +65,4 @@ def waiter_groups(lengths: Mapping[str, int], names: Names) -> tuple[WaiterGroup
 def _crowd(name: str, lines: list[str], lengths: Mapping[str, int]) -> WaiterGroup:
     longest = nlargest(LINES_MAX, lines, key=lengths.__getitem__)
     return WaiterGroup(name, sum(lengths[line] for line in lines), len({key_of_line(line) for line in lines}),
-                 tuple((line, lengths[line]) for line in longest))
+                       tuple((line, lengths[line]) for line in longest))

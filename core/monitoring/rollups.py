@@ -92,7 +92,7 @@ def joined(stretches: Iterable[Rollup]) -> Rollup:
     """Merge consecutive rollups."""
     many = list(stretches)
     whole = Rollup(sum(one.minutes for one in many), sum(one.led for one in many),
-                    grouped(row for one in many for row in one.jobs.items()))
+                   grouped(row for one in many for row in one.jobs.items()))
     for one in many:
         for queue, seen in one.waiting.items():
             most = whole.waiting.get(queue, seen)
@@ -178,8 +178,8 @@ def unpack(data: bytes) -> Rollup:
     match decode(data, max_bytes=NOTE_MAX_BYTES):
         case [minutes, led, jobs, waiting, keys, nodes, *_] if _are_counts([minutes, led]):
             return Rollup(minutes, led, _jobs_in(jobs), _named(waiting, Waiting._make, len(Waiting._fields)),
-                           _named(keys, KeyUse._make, len(KeyUse._fields)),
-                           _named(nodes, NodeRuns._make, len(NodeRuns._fields)))
+                          _named(keys, KeyUse._make, len(KeyUse._fields)),
+                          _named(nodes, NodeRuns._make, len(NodeRuns._fields)))
         case _:
             raise CodecError("not a history entry")
 

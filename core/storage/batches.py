@@ -51,7 +51,7 @@ class BatchOptions(NamedTuple):
 def options_of(job: NewJob) -> BatchOptions:
     """Return the batch options of a new job."""
     return BatchOptions(job.max_attempts, job.timeout_s, job.backoff, job.has_failed_hook, job.at_most_once,
-                       round(job.result_ttl_s * 1000), job.unique_until)
+                        round(job.result_ttl_s * 1000), job.unique_until)
 
 
 @lru_cache(maxsize=1024)

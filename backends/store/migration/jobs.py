@@ -250,8 +250,8 @@ def carried(was: OldJob, scene: Scene) -> Carried:
     where = _spot(job, scene) if job.state in LIVE else _end(job, scene)
     ends_now = was.state in LIVE and job.state not in LIVE
     pack = Batch(job.ref, job.id, job.queue, name, job.priority, job.due_ms if job.due_ms < WAITS_FROM_MS else 0,
-                job.pushed_ms, job.expires_ms, job.unique, job.gate.about if job.gated and job.gate else None,
-                job.options if name == job.name else job.options._replace(sealed_name=job.name), job.body)
+                 job.pushed_ms, job.expires_ms, job.unique, job.gate.about if job.gated and job.gate else None,
+                 job.options if name == job.name else job.options._replace(sealed_name=job.name), job.body)
     keeps_key = job.options.unique_until is UniqueUntil.PERIOD and job.state not in CALLED_OFF
     return Carried(was, pack, where, job.life, told, _notes(was, pack, where, scene),
                    is_news=ends_now and tells(job.id, was.state, job.state, flow=name == FLOW_NAME),

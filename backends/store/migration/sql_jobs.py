@@ -179,7 +179,7 @@ def _old_job(*row: Any) -> OldJob:
      message, progress_ms, remembered, *gate) = row
     sound = 0 <= until < len(UniqueUntil)
     options = BatchOptions(max_attempts, timeout_s, None if backoff is None else Backoff(*_BACKOFF.unpack(backoff)),
-                          bool(hook), bool(once), result_ttl_ms, UniqueUntil(until) if sound else UniqueUntil.DONE)
+                           bool(hook), bool(once), result_ttl_ms, UniqueUntil(until) if sound else UniqueUntil.DONE)
     run = None if epoch is None or seq is None else LastRun(
         Token(epoch, seq), mended(node or ""), assigned_ms, taken_ms, started_ms)
     said = None if progress_ms is None else ProgressView(fraction, mended(message or "")[:PROGRESS_MAX], progress_ms)

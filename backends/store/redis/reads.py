@@ -46,7 +46,7 @@ class ReadPart(Part):
         shelves = tuple(UnroutableGroup(shown_text(queue), shown_text(name), shown_text(line), jobs, bool(paused))
                         for queue, name, line, jobs, paused in found)
         return UnroutableJobs(shelves, {SessionId(session): unpack_known(text.decode("ascii", "replace"))
-                                 for session, text in known})
+                                        for session, text in known})
 
     def job(self, job_id: str) -> JobRecord | None:
         return self._job("job", job_id)

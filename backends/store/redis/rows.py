@@ -80,7 +80,7 @@ def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[
 
 
 def taken_range(run: bytes, epoch: int, hand: int, pack: bytes, more: Any,
-               bodies: tuple[bytes, ...] | None) -> AssignedRange:
+                bodies: tuple[bytes, ...] | None) -> AssignedRange:
     """Decode one part from `taken_parts`.
 
     Raises:

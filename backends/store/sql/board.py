@@ -75,7 +75,7 @@ class BoardPart(Part):
         with self._look(*reads) as tx:
             rows = {call: tx.run(*call).fetchall() for call in reads}
         return WaitLists(tuple(tuple(islice(_waiters(rows[call]), call[-1])) for call in calls),
-                     {line: jobs for call in lengths for line, jobs in rows[call]})
+                         {line: jobs for call in lengths for line, jobs in rows[call]})
 
     def _heads_at_once(self, fronts: Sequence[ListHead]) -> tuple[tuple[Waiter, ...], ...]:
         """Read the heads of several wait lists in one statement, which only some dialects have."""
