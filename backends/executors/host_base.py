@@ -42,7 +42,7 @@ class HostBase:
     Args:
         app: Modules ("package.module") or scripts ("path/file.py") that define the jobs.
         kind: "process", "thread" or "asyncio": what each pool's children are.
-        options: numbers.
+        options: The executors' limits and settings.
         clock: Its boot_s must be that of `callboard.backends.system`, which children read directly.
     """
 

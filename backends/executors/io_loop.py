@@ -97,7 +97,7 @@ class IoLoop:
             self._selector.register(fd, mask, (reader, writer))
 
     def stop(self) -> None:
-        """End the thread and wait for it. Harmless when repeated, and from the thread itself it does not wait."""
+        """End the thread and wait for it. Idempotent. Called from the thread itself, it does not wait."""
         self._stopped = True
         self.call(_nothing)
         if not self.here and self._thread.ident is not None:

@@ -32,8 +32,8 @@ class Segment(NamedTuple):
     """A segment of consecutive broadcasts.
 
     Attributes:
-        last: The number of the last one.
-        sent_ms: when that was sent.
+        last: The number of the last broadcast.
+        sent_ms: The time at which it was sent.
     """
 
     last: int

@@ -191,8 +191,8 @@ class RecallsRead(Message, frozen=True):
 
     Attributes:
         tokens: All of them.
-        purged: those among them that are to be deleted.
-        error: why they could not be read.
+        purged: Those among them that are to be deleted.
+        error: The reason why they could not be read.
     """
 
     tokens: tuple[Token, ...] = ()

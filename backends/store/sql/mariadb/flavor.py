@@ -27,11 +27,11 @@ class Flavor(NamedTuple):
     """A kind of server.
 
     Attributes:
-        name: of its dialect.
-        title: for messages.
+        name: The name of its dialect.
+        title: The name shown in messages.
         version_min: The oldest version that callboard is tested with.
-        collation: compares texts byte by byte, trailing spaces included.
-        settings: session variables that only this kind needs.
+        collation: The collation that compares texts byte by byte, trailing spaces included.
+        settings: The session variables that only this kind needs.
     """
 
     name: str
