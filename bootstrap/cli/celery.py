@@ -22,25 +22,25 @@ if TYPE_CHECKING:
 
 @click.group("celery", cls=SubGroup, epilog=EXIT_CODES)
 def celery() -> None:
-    r"""Migrate from Celery: check what a project uses.
+    """Migrate from Celery: check what a project uses.
 
     \b
       callboard celery check proj
-    """
+    """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
 
 
 @celery.command("check", epilog=EXIT_CODES)
 @click.argument("path", default=".")
 @json_option
 def check(path: str, *, as_json: bool) -> int:
-    r"""Read a project that uses Celery, and say what works, what differs and what does not with callboard.celery.
+    """Read a project that uses Celery, and say what works, what differs and what does not with callboard.celery.
 
     \b
       callboard celery check
       callboard celery check proj --json
 
     Its code is read, not run, and no file is changed. The exit code is 1 if something is not supported.
-    """
+    """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     from callboard.celery.check.findings import with_problems  # noqa: PLC0415 - `callboard --help` needs none of it
     from callboard.celery.check.project import look_at  # noqa: PLC0415 - as above
 

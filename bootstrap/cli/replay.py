@@ -34,7 +34,7 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
       callboard replay 01893... --app myapp.jobs --pdb
 
     The job has its id, arguments, headers and tags, and runs within the app's hooks, without a time limit. In the store
-    it stays as it is. Jobs that it pushes and events that it sends are listed, and left out. Steps that an earlier
+    it stays as it is. Jobs that it pushes and events that it sends are listed, not stored. Steps that an earlier
     attempt did are not repeated. Where it would sleep or wait, the replay ends, and says so. All else that the job does
     is real: it sends its mails and writes its rows.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is

@@ -157,7 +157,7 @@ def _drain(look: PageContext, fields: Fields) -> None:
     if not new:
         raise NotFound(f"no node that gets jobs has the version {fields['version'][:100]} any more")
     if len(new) == len(serving) and number_in(fields, "left"):
-        raise QueueError("nothing was drained: by now no other node would be left. Go back to Changes, and decide anew")
+        raise QueueError("nothing was drained: by now no other node would be left. Go back to Changes, and try again")
     for node in new:
         look.order(DrainNode(node))
 

@@ -69,7 +69,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
             shared="by all machines that reach etcd",
             limits=(
                 "leases last whole seconds, 1.5 election timeouts of etcd at least, and may end half a second late",
-                "when etcd's own leader changes, every lease begins anew: a failover may then take a ttl longer",
+                "when etcd's own leader changes, every lease restarts: a failover may then take a ttl longer",
                 "a snapshot of etcd's that is restored may give numbers twice: the store refuses older terms",
                 f"broadcasts: the last {MESSAGES_MAX:,} or {MESSAGES_AGE_S // 2} s; slower readers miss some",
                 f"{LOCKS_MAX:,} locks, {NODES_MAX:,} nodes",

@@ -196,7 +196,7 @@ class EtcdClient:
             except grpc.RpcError as error:
                 problem = self._judge(server, error)
             except ValueError as error:  # what grpc says of a closed channel
-                raise self._unavailable("was closed here; open the cluster anew", error) from error
+                raise self._unavailable("was closed here; open the cluster again", error) from error
         raise self._unavailable(f"does not answer: {problem}")
 
     def _metadata(self, server: Server, timeout_s: float) -> tuple[tuple[str, str], ...]:
@@ -209,7 +209,7 @@ class EtcdClient:
     def _pick(self) -> Server:
         """Return the current server or, if it failed recently, the next one, preferring those that did not."""
         if self._closed:
-            raise self._unavailable("was closed here; open the cluster anew")
+            raise self._unavailable("was closed here; open the cluster again")
         turns = [(self._turn + n) % len(self._servers) for n in range(len(self._servers))]
         well = [turn for turn in turns if not self._servers[turn].endpoint.is_failed()]
         self._turn = (well or turns[1:] or turns)[0]
@@ -219,7 +219,7 @@ class EtcdClient:
         """Describe an error that a retry may fix, and raise any other."""
         code, told = error.code(), _told(error)
         if self._closed:
-            raise self._unavailable("was closed here; open the cluster anew", error) from error
+            raise self._unavailable("was closed here; open the cluster again", error) from error
         if code in _ELSEWHERE or _NO_VOTE in told:
             server.endpoint.fail()
             self._read_certificates()

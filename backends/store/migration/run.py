@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from callboard.core.errors import Conflict
 
-from .entries import DESIRED, JOBS, MINUTES
+from .entries import DESIRED, JOBS, MINUTES, NEWS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -168,7 +168,8 @@ def _copy_jobs(store: OldStore, jobs: int, bar: Bar) -> None:
 def label(text: str) -> str:
     """Return a text that begins with a part's name, for display. Ledgers and JSON have the stored names."""
     part, colon, rest = text.partition(":")
-    return {DESIRED: "slot overrides", MINUTES: "history entries"}.get(part, part) + colon + rest
+    labels = {DESIRED: "slot overrides", MINUTES: "history entries", NEWS: "change feed entries"}
+    return labels.get(part, part) + colon + rest
 
 
 def counted(numbers: Mapping[str, int]) -> str:
