@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import callboard
+from callboard.celery.exception_data import from_data
 from callboard.moved_modules import moves
 
 PROGRAM = """
@@ -39,3 +40,8 @@ def test_each_old_path_is_free_and_leads_to_a_module():
 def test_an_unknown_module_is_still_missing():
     with pytest.raises(ModuleNotFoundError):
         import callboard.nothing  # noqa: F401, PLC0415
+
+
+def test_a_time_limit_that_an_earlier_version_stored_for_a_celery_task_keeps_its_class():
+    stored = {"exc_type": "TimeLimitExceeded", "exc_module": "callboard.celery.timelimits", "exc_message": [5]}
+    assert isinstance(from_data(stored), callboard.TimeLimitExceeded)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class TimeLimitExceeded(errors.TimeLimitExceeded):
-    """The error of a task that exceeded its `time_limit`. Its argument is the limit."""
+    """The error of a task that exceeded its `time_limit`. Its argument is the limit. Its path is stored."""
 
     def __init__(self, limit_s: float) -> None:
         """Keep the limit."""
