@@ -14,12 +14,12 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
-from callboard.backends.executors.jobsteps import steps_of_run
-from callboard.backends.executors.runstate import current_step
+from callboard.backends.executors.durable.job_steps import steps_of_run
+from callboard.backends.executors.durable.run_state import current_step
 from callboard.core.checks import from_now
 from callboard.core.errors import PayloadTooLarge, Unserialisable
+from callboard.core.execution.steps import OURS
 from callboard.core.job import current_job
-from callboard.core.running.steps import OURS
 from callboard.core.text.printable import printable, storable
 from callboard.steps import step
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
     from datetime import timedelta
 
-    from callboard.core.defining.steppolicy import StepOptions
+    from callboard.core.definitions.step_policy import StepOptions
 
 _PROMPT: Final = f"{OURS}prompt "
 _LABEL_MAX: Final = 170
@@ -81,7 +81,7 @@ class AgentRun:
     async def entered(self, agent: str, prompt: str, name: str | None) -> AsyncGenerator[AgentRun]:
         """Take the given name, or that of the stored run with this prompt, and be the active run."""
         if not self._steps.memory.is_read:
-            await self._steps.until_back_async(self._steps.memory.read)
+            await self._steps.with_retries_async(self._steps.memory.read)
         label = _short(("" if self._outer is None else f"{self._outer.name} ") + (name or agent))
         with self._steps.changed:  # threads may begin runs side by side
             self.name = label if name else self._numbered(label, digest_of(prompt).encode())
@@ -108,7 +108,7 @@ class AgentRun:
 
     @property
     def is_current(self) -> bool:
-        """Whether the caller belongs to this run, and is not within one of its steps."""
+        """True if the caller belongs to this run, and is not within one of its steps."""
         return active_run.get() is self and current_step.get() is self._outer
 
     def refuse(self, why: str) -> NoReturn:

@@ -13,13 +13,15 @@ import sys
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.defining.hooks import around_job, failures_in, hooks, on_child_stop
+from callboard.core.definitions.hooks import around_job, failures_in, hooks, on_child_stop
 from callboard.core.registry import registry
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping
 
     from callboard.core.context import JobContext
+
+__all__ = ["instrument"]
 
 FLUSH_S: Final = 2.0
 """Timeout for the flush when a worker process exits. Shorter than the timeout of its stop hooks."""

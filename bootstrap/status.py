@@ -6,29 +6,29 @@ import dataclasses
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from callboard.core.defining.needs import A_FUNCTION, in_words
-from callboard.core.leading.shelves import missing, serves, takes
-from callboard.core.notes.hours import Opening, excused_of
+from callboard.core.definitions.signature_compat import A_FUNCTION, in_words
+from callboard.core.kv.opening_hours import Opening, excused_of
+from callboard.core.leader.unroutable import missing, serves, takes
+from callboard.core.monitoring.health import judge, stats_of, unserved
+from callboard.core.monitoring.waiting import Stopped, Waits
 from callboard.core.records import WaitingCount
-from callboard.core.watching.health import judge, stats_of, unserved
-from callboard.core.watching.waiting import Stopped, Waits
 from callboard.reads.backlogs import Backlog, read_backlogs
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.messages import NodeStatus
+    from callboard.core.monitoring.health import QueueStats
+    from callboard.core.monitoring.minutes import History
     from callboard.core.ports import JobStore
     from callboard.core.records import (
         FenceView,
         JobRecord,
         QueueCounts,
         SessionView,
-        Shelf,
-        Shelves,
+        UnroutableGroup,
+        UnroutableJobs,
     )
-    from callboard.core.watching.health import QueueStats
-    from callboard.core.watching.minutes import History
 
 RUNNING_MAX = 1_000
 """The maximum number of running jobs listed in a Status."""
@@ -228,7 +228,7 @@ class Status:
 
 def status_of(  # noqa: PLR0913 - one for each read
     store: str, fence: FenceView, sessions: Sequence[SessionView], counts: Sequence[QueueCounts],
-    running: Sequence[JobRecord], told: Mapping[str, NodeStatus], shelves: Shelves,
+    running: Sequence[JobRecord], told: Mapping[str, NodeStatus], shelves: UnroutableJobs,
     waiting: Sequence[WaitingCount] = (), *, hours: Mapping[str, Opening] | None = None, leaderless: bool = False,
 ) -> Status:
     """Combine the store's data with the nodes' replies (`told`, by boot id).
@@ -283,14 +283,14 @@ def _ahead(rows: Sequence[JobRecord], told: Mapping[str, NodeStatus]) -> dict[st
     return {row.id: row.queue for row in rows if row.node in whole and row.id not in begun}
 
 
-def _unknown(shelf: Shelf, shelves: Shelves, sessions: Sequence[SessionView]) -> UnknownView:
+def _unknown(shelf: UnroutableGroup, shelves: UnroutableJobs, sessions: Sequence[SessionView]) -> UnknownView:
     serving = [view for view in sessions if serves(view, shelf.queue)]
     nodes = sorted(view.info.node for view in serving if takes(shelves, view.session, shelf))
     return UnknownView(shelf.name, shelf.queue, shelf.jobs, tuple(nodes),
                        "" if nodes else _missing(shelves, serving, shelf))
 
 
-def _missing(shelves: Shelves, serving: Sequence[SessionView], shelf: Shelf) -> str:
+def _missing(shelves: UnroutableJobs, serving: Sequence[SessionView], shelf: UnroutableGroup) -> str:
     found = missing(shelves, serving, shelf)
     return f"{A_FUNCTION}{in_words(shelf.need)}" if found == "unfit" else found
 

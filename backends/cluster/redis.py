@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, Final, Self
 
 from callboard.backends.store.redis.address import parse_address
 from callboard.backends.store.redis.client import RedisClient
-from callboard.backends.store.redis.opening import inspect
 from callboard.backends.store.redis.options import RedisStoreOptions
+from callboard.backends.store.redis.server_check import inspect
 from callboard.backends.store.redis.store import RedisStore
 from callboard.core.records import Characteristics
 
 from .base import guarded
-from .follow import Follower
-from .notes import BOUNDS, TIMEOUT_S, NotesCluster
+from .kv import BOUNDS, TIMEOUT_S, KvCluster
+from .subscriptions import Follower
 
 if TYPE_CHECKING:
-    from callboard.core.notes.store import NoteStore
+    from callboard.core.kv.store import KvStore
 
 CONNECTIONS_MAX: Final = 4
 """The pool size for everything but renewals and notifications, which have one connection each."""
@@ -29,23 +29,23 @@ _OPTIONS: Final = RedisStoreOptions(goes_on=True)
 """After a replica took over that lacks the last writes, the cluster goes on: the store's epochs fence."""
 
 
-class _Notes(RedisStore):
+class _Kv(RedisStore):
     """The server's key-value entries."""
 
     def apart(self) -> Self:
         """Return a copy that uses the connection reserved for heartbeats."""
         other = copy(self)
-        other._client = self._beats  # noqa: SLF001 - of this class
+        other._client = self._beats  # noqa: SLF001 - same class
         return other
 
 
-class RedisCluster(NotesCluster):
+class RedisCluster(KvCluster):
     """`callboard.core.ports.ClusterBackend` on a Redis server."""
 
     _preposition = "on"
     _keeps_member = True
 
-    def __init__(self, name: str, store: RedisStore, renewals: NoteStore) -> None:
+    def __init__(self, name: str, store: RedisStore, renewals: KvStore) -> None:
         """Use these stores; see `open_redis_cluster`."""
         super().__init__(name, store, renewals)
         self._store = store
@@ -69,7 +69,7 @@ class RedisCluster(NotesCluster):
         self._follower.hear(self._store.listen)
 
     def close(self) -> None:
-        """Close connections and end the threads; harmless when repeated."""
+        """Close connections and end the threads. Idempotent."""
         self._follower.close()
         self._closed = True
         self._store.close()
@@ -79,8 +79,8 @@ def open_redis_cluster(url: str, timeout_s: float = TIMEOUT_S) -> RedisCluster:
     """Open the cluster on a Redis server, creating it if necessary.
 
     Args:
-        url: see `callboard.backends.store.redis.address.parse_address`.
-        timeout_s: how long connecting, and each answer, may take.
+        url: See `callboard.backends.store.redis.address.parse_address`.
+        timeout_s: How long connecting, and each answer, may take.
 
     Raises:
         InvalidArgument: The address is not a valid Redis address.
@@ -91,7 +91,7 @@ def open_redis_cluster(url: str, timeout_s: float = TIMEOUT_S) -> RedisCluster:
     renewals = RedisClient(address, connect_s=timeout_s, answer_s=timeout_s, most=1)
     try:
         with guarded("on"):
-            store = _Notes(client, renewals, _OPTIONS, address.store_key, inspect(client))
+            store = _Kv(client, renewals, _OPTIONS, address.store_key, inspect(client))
         return RedisCluster(address.shown, store, store.apart())
     except BaseException:
         client.close()

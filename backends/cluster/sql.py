@@ -17,18 +17,17 @@ from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 from callboard.backends.store.sql.sqlite.schema import prepare
 from callboard.backends.store.sql.sqlite.store import SqliteStore
 from callboard.backends.store.sql.statements import PREFIX
-from callboard.backends.store.sql.store_row import StoreRowReader
+from callboard.backends.store.sql.tx import StoreRowReader
 from callboard.backends.system import boot_id
 from callboard.core.errors import StoreUnavailable
 from callboard.core.records import Characteristics
 
 from .base import guarded
-from .follow import Follower
-from .notes import BOUNDS, TIMEOUT_S, NotesCluster
+from .kv import BOUNDS, TIMEOUT_S, KvCluster
+from .subscriptions import Follower
 
 if TYPE_CHECKING:
-    from callboard.backends.store.sql.store_row import StoreRow
-    from callboard.backends.store.sql.tx import Tx
+    from callboard.backends.store.sql.tx import StoreRow, Tx
     from callboard.core.ports import Clock
 
 _LOG: Final = logging.getLogger(__name__)
@@ -36,7 +35,7 @@ MIGRATION_S: Final = 15.0
 """The longest wait, when opening, for another process that creates or migrates the file."""
 
 
-class _BootClockNotes(SqliteStore):
+class _BootClockKv(SqliteStore):
     """The file's key-value entries, timed from boot, because the store's own clock follows wall-clock jumps."""
 
     def __init__(self, path: str, clock: Clock, options: SqlStoreOptions) -> None:
@@ -51,7 +50,7 @@ class _BootClockNotes(SqliteStore):
         """Do nothing: the cluster must not update the store's clock anchor."""
 
 
-class SqliteCluster(NotesCluster):
+class SqliteCluster(KvCluster):
     """`callboard.core.ports.ClusterBackend` in a SQLite file, for all processes of one user on one machine."""
 
     def __init__(
@@ -61,20 +60,20 @@ class SqliteCluster(NotesCluster):
         """Open the file; create it where needed.
 
         Args:
-            path: the job store's file; its directory must exist.
-            clock: None is the machine's.
-            timeout_s: how long a call may wait for its turn to write, and again for other processes.
-            machine: names this boot of the machine; None asks the kernel.
-            prefix: what the tables' names begin with, as the job store's.
+            path: The job store's file; its directory must exist.
+            clock: The clock; None uses the system's.
+            timeout_s: How long a call may wait for its turn to write, and again for other processes.
+            machine: An id for this boot of the machine; None reads it from the kernel.
+            prefix: The prefix of the table names, the same as the job store's.
 
         Raises:
-            ClusterUnavailable: Raised when the file can't be opened, or is locked, full or read-only.
+            ClusterUnavailable: The file can't be opened, or is locked, full or read-only.
         """
         options = SqlStoreOptions(busy_s=timeout_s, table_prefix=prefix)
         with guarded(), ExitStack() as opened:
             prepare(path, max(timeout_s, MIGRATION_S), prefix)
             # One object serves both, since writers to a file are serialised whichever connection they use.
-            self._store = _BootClockNotes(path, clock or SystemClock(), options)
+            self._store = _BootClockKv(path, clock or SystemClock(), options)
             opened.callback(self._store.close)
             super().__init__(path, self._store, self._store, boot_id() if machine is None else machine)
             opened.pop_all()
@@ -99,10 +98,10 @@ class SqliteCluster(NotesCluster):
         try:
             self._follower.hear(self._store.listen)
         except StoreUnavailable as error:
-            _LOG.warning("no bells between processes, changes are seen by polling: %s", error)
+            _LOG.warning("no notifications between processes, changes are seen by polling: %s", error)
 
     def close(self) -> None:
-        """Close connections and end the thread; harmless when repeated."""
+        """Close connections and end the thread. Idempotent."""
         self._follower.close()
         self._closed = True
         self._store.close()

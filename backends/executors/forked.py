@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 
 from callboard.backends.executors import linux
 from callboard.backends.executors.child import live
-from callboard.backends.executors.shared import SharedState
-from callboard.backends.executors.stopsign import NodeSign
+from callboard.backends.executors.shared_memory import SharedState
+from callboard.backends.executors.stop_signal import NodeStopSignal
 
 if TYPE_CHECKING:
-    from callboard.backends.executors.childbase import ChildSettings
-    from callboard.backends.executors.childio import Output
-    from callboard.backends.executors.inherited import Inherited
+    from callboard.backends.executors.child_base import ChildSettings
+    from callboard.backends.executors.child_io import Output
+    from callboard.backends.executors.inherited_connections import Inherited
 
 
 def run_child(fds: list[int], ident: int, settings: ChildSettings, output: Output, template: int,
@@ -25,12 +25,12 @@ def run_child(fds: list[int], ident: int, settings: ChildSettings, output: Outpu
     """Run as a child until it exits. Never returns.
 
     Args:
-        fds: socket, shared memory, stdout, stderr, the node's sign that it stops; taken over.
-        ident: what it and its descendants are marked with.
-        settings: from the node.
-        output: whose streams are sys.stdout and sys.stderr already.
-        template: pid of the parent.
-        inherited: what the parent's import left open.
+        fds: The socket, shared memory, stdout, stderr and the node's stop signal. This takes ownership of them.
+        ident: The marker that identifies the process and its descendants.
+        settings: The settings sent by the node.
+        output: The output capture, already installed as sys.stdout and sys.stderr.
+        template: The pid of the parent, the fork server.
+        inherited: The connections that the parent's import of the app left open.
     """
     with contextlib.suppress(PermissionError):  # it leads a session already: it was not forked but executed
         os.setsid()
@@ -44,7 +44,7 @@ def run_child(fds: list[int], ident: int, settings: ChildSettings, output: Outpu
     memory = SharedState(memory_fd)
     for fd in (memory_fd, stdout_fd, stderr_fd):
         os.close(fd)
-    live(socket.socket(fileno=sock_fd), memory, NodeSign(sign_fd), settings, output, inherited)
+    live(socket.socket(fileno=sock_fd), memory, NodeStopSignal(sign_fd), settings, output, inherited)
 
 
 def threads() -> int:

@@ -8,10 +8,10 @@ from __future__ import annotations
 from contextvars import copy_context
 from typing import TYPE_CHECKING
 
-from callboard.backends.executors.childbase import COMPLETED, STARTED
+from callboard.backends.executors.child_base import COMPLETED, STARTED
+from callboard.backends.executors.job_runner import Ending, unjudged
 from callboard.backends.executors.loops import any_left
-from callboard.backends.executors.runjob import Ending, unjudged
-from callboard.backends.executors.shared import FIRST_SLOT, INDEX, LEASE, MASK, REVOKED, SLOT_WORDS, START
+from callboard.backends.executors.shared_memory import FIRST_SLOT, INDEX, LEASE, MASK, REVOKED, SLOT_WORDS, START
 from callboard.backends.executors.statements import limit_behind
 from callboard.backends.executors.thread_interrupt import Target
 from callboard.backends.system import boot_ns, fence
@@ -21,18 +21,18 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.backends.executors.aio import AsyncRunner
-    from callboard.backends.executors.childbase import ChildBase
-    from callboard.backends.executors.runjob import Batch, Run
+    from callboard.backends.executors.child_base import ChildBase
+    from callboard.backends.executors.job_runner import Batch, Run
 
 
 class Slot:
     """One slot of a process child or a thread child.
 
     Attributes:
-        at: where its words are in the shared memory.
-        run: the job that it runs now.
-        target: armed around user code.
-        pauses: it is to take no further job for now.
+        at: The offset of the slot's words in shared memory.
+        run: The running job.
+        target: The interrupt target, armed while user code runs.
+        pauses: True while the slot must not start another job.
     """
 
     def __init__(self, child: ChildBase, number: int, aio: AsyncRunner, tidy: Callable[[Run], None]) -> None:
@@ -96,14 +96,14 @@ class Slot:
             try:
                 target.armed = index
                 copy_context().run(self._user_code, run)
-            except BaseException as error:  # noqa: BLE001 - whatever user code raises is an end of the job
+            except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
                 self._child.leave_if_forked(error)
                 raised = self._child.runs.judge(run, limit_behind(error))
             finally:
                 target.armed = 0
                 if target.asked:
                     target.disarm()
-        except BaseException as error:  # noqa: BLE001 - the limit may strike while an exception is judged
+        except BaseException as error:  # noqa: BLE001 - the time limit may expire while an exception is classified
             target.disarm()
             raised = unjudged(error)
         if any_left():

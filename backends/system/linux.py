@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 assert sys.platform == "linux"  # noqa: S101 - for type checkers
 
 from callboard.backends.system.posix import has_process, input_of, unnamed_file  # noqa: E402 - as above
-from callboard.core.cluster.lives import GONE  # noqa: E402
+from callboard.core.cluster.process_identity import GONE  # noqa: E402
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -116,7 +116,7 @@ def open_pidfd(pid: int) -> int:
     """Return a descriptor that becomes readable when the process exits.
 
     Raises:
-        OSError: Raised when there is no such process, or the system has no such descriptors (Linux before 5.3).
+        OSError: There is no such process, or the system has no such descriptors (Linux before 5.3).
     """
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
@@ -142,7 +142,7 @@ def input_until_end() -> Iterator[bytes]:
 
 def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
     """Return the membarrier calls that register a process and issue a barrier (0 on success), or None."""
-    import ctypes  # noqa: PLC0415 - for nodes alone
+    import ctypes  # noqa: PLC0415 - only needed for nodes
 
     number = _MEMBARRIER.get(os.uname().machine, -1)
     call = partial(ctypes.CDLL(None, use_errno=True).syscall, number)
@@ -154,7 +154,7 @@ def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
 
 def _ask_kernel(number: int, *arguments: int) -> int:
     """Make a system call that this Python was built without. Raises OSError."""
-    import ctypes  # noqa: PLC0415 - for such Pythons alone
+    import ctypes  # noqa: PLC0415 - only needed for such Pythons
 
     result = int(ctypes.CDLL(None, use_errno=True).syscall(*map(ctypes.c_long, (number, *arguments))))
     if result < 0:
@@ -187,7 +187,7 @@ def new_memory(size: int) -> int:
 def _memory_file(name: str) -> int:
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)
-    import ctypes  # noqa: PLC0415 - for such Pythons alone
+    import ctypes  # noqa: PLC0415 - only needed for such Pythons
 
     with suppress(AttributeError):  # a C library of before 2018
         if (fd := int(ctypes.CDLL(None).memfd_create(name.encode(), _CLOEXEC))) >= 0:
@@ -195,7 +195,7 @@ def _memory_file(name: str) -> int:
     return unnamed_file(name)
 
 
-class Ringer:
+class WakeSignal:
     """A wake-up signal over an eventfd, which needs one descriptor. Its methods never block, and may raise OSError."""
 
     def __init__(self) -> None:

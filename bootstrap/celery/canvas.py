@@ -51,7 +51,7 @@ class Signature(dict[str, Any]):
 
     def __init__(self, task: Any = None, args: Iterable[Any] | None = None, kwargs: Mapping[str, Any] | None = None,
                  options: Mapping[str, Any] | None = None, type: Any = None, subtask_type: str | None = None,  # noqa: A002 - Celery's name
-                 immutable: bool = False, app: Any = None, **more: Any) -> None:  # noqa: FBT001, FBT002 - as users call it
+                 immutable: bool = False, app: Any = None, **more: Any) -> None:  # noqa: FBT001, FBT002 - Celery's signature
         """Store the call as a dict."""
         del type
         self._app = app
@@ -75,7 +75,7 @@ class Signature(dict[str, Any]):
     def from_dict(cls, given: Mapping[str, Any], app: Any = None) -> Signature:
         """Rebuild a signature from its dict. Raises InvalidTaskError."""
         if not isinstance(given.get("task"), str):
-            raise InvalidTaskError(f"a signature names its task: {given!r}"[:300])
+            raise InvalidTaskError(f"a signature must name its task: {given!r}"[:300])
         kind = cls._kinds.get(str(given.get("subtask_type")), Signature)
         found = dict.__new__(kind)
         Signature.__init__(found, {"args": (), "kwargs": {}, "options": {}, "subtask_type": None, "immutable": False,
@@ -204,14 +204,14 @@ class Signature(dict[str, Any]):
                 made[name] = value
         return made
 
-    def set(self, immutable: bool | None = None, **options: Any) -> Self:  # noqa: FBT001 - as users call it
+    def set(self, immutable: bool | None = None, **options: Any) -> Self:  # noqa: FBT001 - Celery's signature
         """Set options, and return this signature."""
         if immutable is not None:
             self.set_immutable(immutable)
         self.options.update(options)
         return self
 
-    def set_immutable(self, immutable: bool) -> None:  # noqa: FBT001 - as users call it
+    def set_immutable(self, immutable: bool) -> None:  # noqa: FBT001 - Celery's signature
         """Set whether the arguments of a later call are ignored."""
         self.immutable = immutable
 
@@ -243,7 +243,7 @@ class Signature(dict[str, Any]):
 
     def stamp(self, *_: Any, **__: Any) -> Any:
         """Raise Unsupported: use `headers` instead of stamps."""
-        raise Unsupported("stamps can't be kept: give the push headers={...}, which the task finds in its request")
+        raise Unsupported("stamps are not supported: give the push headers={...}, which the task finds in its request")
 
     def __or__(self, other: Any) -> Any:
         """Chain two signatures: `this | that`."""
@@ -427,7 +427,7 @@ class group(_Whole, kind="group"):  # noqa: N801 - Celery's name
     def apply_async(self, args: Any = None, kwargs: Any = None, route_name: Any = None, **options: Any) -> Any:
         """Enqueue all tasks and return their `GroupResult`. Raises TypeError for links, as Celery does."""
         if options.get("link") is not None:
-            raise TypeError("a group takes no link=: what runs behind all of it is the body of a chord")
+            raise TypeError("a group takes no link=: to run a task after the whole group, use a chord")
         if options.get("link_error") is not None:
             raise TypeError("a group takes no link_error=: call its link_error(), which gives that to each task")
         return super().apply_async(args, kwargs, route_name, **options)
@@ -445,7 +445,7 @@ class group(_Whole, kind="group"):  # noqa: N801 - Celery's name
         self.options.pop("link", None)
         return GroupResult(self.options.setdefault("task_id", _id or uuid()), [one.freeze() for one in self.tasks])
 
-    def set_immutable(self, immutable: bool) -> None:  # noqa: FBT001 - as users call it
+    def set_immutable(self, immutable: bool) -> None:  # noqa: FBT001 - Celery's signature
         """Set `immutable` on each task."""
         for one in self.tasks:
             one.set_immutable(immutable)
@@ -635,7 +635,7 @@ def signature(varies: Any, args: Any = None, *more: Any, app: Any = None, clone:
     return Signature(varies, args, *more, **kwargs)
 
 
-def maybe_signature(varies: Any, app: Any = None, clone: bool = False) -> Any:  # noqa: FBT001, FBT002 - as users call it
+def maybe_signature(varies: Any, app: Any = None, clone: bool = False) -> Any:  # noqa: FBT001, FBT002 - Celery's signature
     """Convert a dict as `signature` does, and return any other value unchanged."""
     return signature(varies, app=app, clone=clone) if isinstance(varies, dict) else varies
 
@@ -655,7 +655,7 @@ def _parts(tasks: Sequence[Any], app: Any) -> list[Any]:
         tasks = list(only) if hasattr(only, "__iter__") and not isinstance(only, str) else [only]
     for one in tasks:
         if not isinstance(one, dict) and not hasattr(one, "apply_async"):
-            raise InvalidTaskError(f"{one!r} is no signature: write task.s(...)")
+            raise InvalidTaskError(f"{one!r} is not a signature: write task.s(...)")
     return [signature(one, app=app) for one in tasks]
 
 

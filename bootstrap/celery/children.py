@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.celery.kept import CHILDREN, keep
 from callboard.celery.result import ids_of
+from callboard.celery.result_meta import CHILDREN, save
 from callboard.connections import default_queue
 from callboard.core.errors import PayloadTooLarge, QueueError
 from callboard.core.job import current_job
@@ -27,8 +27,8 @@ def keep_children(task: Any, request: Context) -> None:
         except PayloadTooLarge as error:  # store the error, which readers then get
             _keep(request, str(error))
     except QueueError as error:  # the task's work is done, so this must not fail it
-        _LOG.warning("the children of task %s are not kept: %s", request.id, error)
+        _LOG.warning("the children of task %s are not stored: %s", request.id, error)
 
 
 def _keep(request: Context, value: Any) -> None:
-    keep(default_queue().store, current_job().job_id, CHILDREN, {str(request.id): value}, durable=False)
+    save(default_queue().store, current_job().job_id, CHILDREN, {str(request.id): value}, durable=False)

@@ -7,13 +7,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.celery import states
-from callboard.celery.kept import TASK, kept
 from callboard.celery.remote import Meta, job_id_of, meta_of
+from callboard.celery.result_meta import TASK, load
 from callboard.core.errors import NotFound, ResultTimeout
-from callboard.core.notes.events import For, awaited_by
-from callboard.core.storing.ids import FLOW_NAME, flow_of, is_member
-from callboard.core.workflows.flowplan import At
-from callboard.core.workflows.flows import plan_of
+from callboard.core.kv.events import WaitKind, awaited_by
+from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
+from callboard.core.workflows.plan import At
+from callboard.core.workflows.progress import plan_of
 from callboard.core.workflows.stages import ahead
 from callboard.reads.results import LOOK_S, deadline_of, wait_end, with_retries
 from callboard.reads.results import look as record_of
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
     from callboard.core.records import JobRecord
-    from callboard.core.workflows.flowplan import FlowPlan
+    from callboard.core.workflows.plan import FlowPlan
     from callboard.queue import Queue
 
 REPLACED: Final = "it is replaced by another task"
@@ -33,7 +33,7 @@ _UNKNOWN_S: Final = 0.1
 
 def job_of(queue: Queue, task_id: str) -> str:
     """Return a task's job id. It is the task's id, unless that was set on a signature in a chain, group or chord."""
-    found = kept(queue.store, TASK, task_id)
+    found = load(queue.store, TASK, task_id)
     return found if isinstance(found, str) else job_id_of(task_id)
 
 
@@ -61,7 +61,7 @@ def look(queue: Queue, task_id: str, *, tracks_start: bool) -> Meta:
 def _of_replacement(queue: Queue, job_id: str, *, tracks_start: bool) -> Meta:
     """Return the replacement's state while it runs, else PENDING."""
     awaited = awaited_by(queue.store, [job_id]).get(job_id)
-    if awaited is not None and awaited.what is For.JOB:
+    if awaited is not None and awaited.what is WaitKind.JOB:
         found = look(queue, awaited.box, tracks_start=tracks_start)
         if found.state not in states.READY_STATES:
             return found

@@ -10,14 +10,14 @@ import weakref
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.backends.executors.stepmemory import store_of_jobs
+from callboard.backends.executors.durable.step_memory import store_of_jobs
 from callboard.connections import default_queue
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import InvalidArgument, StoreUnavailable
 from callboard.core.job import Job
-from callboard.core.limits.gatewords import KEY_MAX
-from callboard.core.notes.gates import LIMIT
-from callboard.core.notes.values import These
+from callboard.core.kv.admission import LIMIT
+from callboard.core.kv.values import ByIds
+from callboard.core.limits.key_spec import KEY_MAX
 from callboard.core.records import KeyLimit
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 _UNITS_S: Final = {"s": 1, "m": 60, "h": 3_600}
 _PERIOD_S: Final = 0.5
-"""A key loses some tens of milliseconds in each period, so faster tasks begin several at a time."""
+"""Rate limits lose tens of milliseconds per period, so higher rates admit several tasks per period."""
 _RATE_MAX: Final = 1_000_000
 _LOOK_AGAIN_S: Final = 60.0
 _looked_s: Final[weakref.WeakKeyDictionary[JobStore, dict[str, float]]] = weakref.WeakKeyDictionary()
@@ -55,7 +55,8 @@ def rate_of(given: object) -> float:
         rate = float(number) / _UNITS_S[unit or "s"]
         if rate == 0 or 1 / DELAY_MAX_S <= rate <= _RATE_MAX:
             return rate
-    raise ValueError(f"rate_limit={given!r} is no rate: write tasks per second, or as in '10/s', '100/m' or '5/h'")
+    raise ValueError(f"rate_limit={given!r} is not a valid rate: write tasks per second, or as in '10/s', '100/m' "
+                     "or '5/h'")
 
 
 def rate_key(task: Any) -> RateKey | None:
@@ -75,7 +76,7 @@ def order(store: JobStore, key: RateKey) -> None:
     looked_s, now_s = _looked_s.setdefault(store, {}), time.monotonic()
     if now_s < looked_s.get(key.name, -math.inf) + _LOOK_AGAIN_S:
         return
-    if not store.notes([These(LIMIT, [key.name])]).notes[0]:
+    if not store.notes([ByIds(LIMIT, [key.name])]).notes[0]:
         store.set_key(key.name, key.limit)
     looked_s[key.name] = now_s
 

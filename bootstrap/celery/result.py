@@ -9,24 +9,24 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.celery import states
-from callboard.celery.byhand import say_of
 from callboard.celery.current import get_current_app
+from callboard.celery.custom_states import say_of
 from callboard.celery.exceptions import IncompleteStream, Unsupported
 from callboard.celery.exceptions import TimeoutError as TaskTimeout
-from callboard.celery.kept import CHILDREN, GROUP, drop, keep, kept
 from callboard.celery.lookup import await_end, job_of, look
-from callboard.celery.queuenames import theirs
+from callboard.celery.queue_names import theirs
 from callboard.celery.remote import IGNORED, Meta, exception_of, meta_of
+from callboard.celery.result_meta import CHILDREN, GROUP, drop, load, save
 from callboard.celery.routes import DEFAULT
 from callboard.celery.values import original
 from callboard.celery.waiting import allow_join_result as allow_join_result  # noqa: PLC0414 - where Celery has it
 from callboard.celery.waiting import check_may_wait
-from callboard.config.beside import cluster_beside
+from callboard.config.local_defaults import cluster_beside
 from callboard.connections import default_queue
-from callboard.control.orders import Orders, broadcasts_to
+from callboard.control.commands import AdminCommands, broadcasts_to
 from callboard.core.errors import CodecError, JobFailed, NotFound, ResultLost, ResultTimeout
 from callboard.core.messages import CancelJob, ForgetFailed
-from callboard.core.storing.ids import flow_of
+from callboard.core.storage.ids import flow_of
 from callboard.reads.results import deadline_of, returned_by, with_retries
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class AsyncResult:
         self._meta: Meta | None = None
         self._then: list[Callable[[Any], Any]] = []
         self.ignored = False
-        self.promised = False  # by `freeze`: its task may be pushed later
+        self.promised = False  # set by `freeze`: its task may be pushed later
 
     @property
     def task_id(self) -> str:
@@ -77,7 +77,7 @@ class AsyncResult:
         """The app whose settings apply."""
         return self._app or get_current_app()
 
-    def _look(self) -> Meta:
+    def _read_meta(self) -> Meta:
         if self._meta is None:
             found = look(default_queue(), self.id, tracks_start=bool(self.app.conf.task_track_started))
             if found.state not in states.READY_STATES:
@@ -86,7 +86,7 @@ class AsyncResult:
             self._call_then()
         return self._meta
 
-    def then(self, callback: Callable[[Any], Any], on_error: Any = None, weak: bool = False) -> AsyncResult:  # noqa: FBT001, FBT002 - as users call it
+    def then(self, callback: Callable[[Any], Any], on_error: Any = None, weak: bool = False) -> AsyncResult:  # noqa: FBT001, FBT002 - Celery's signature
         """Call `callback` with this result once its end is seen: now, in `get`, or when its state is read."""
         del weak
 
@@ -107,7 +107,7 @@ class AsyncResult:
         while self._then:
             self._then.pop(0)(self)
 
-    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - as users call it
+    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - Celery's signature
             callback: Callable[..., Any] | None = None, disable_sync_subtasks: bool = True, **__: Any) -> Any:
         """Wait for the task and return its result. Celery's other arguments are ignored.
 
@@ -143,9 +143,9 @@ class AsyncResult:
                 raise value from failed
         finally:
             if self._then:
-                self._look()
+                self._read_meta()
         if value == IGNORED:
-            value = self._look().result
+            value = self._read_meta().result
         if callback is not None:
             callback(self.id, value)
         return value
@@ -155,21 +155,21 @@ class AsyncResult:
     @property
     def state(self) -> str:
         """PENDING, STARTED, RETRY, SUCCESS, FAILURE, REVOKED, or a custom state."""
-        return self._look().state
+        return self._read_meta().state
 
     status = state
 
     @property
     def result(self) -> Any:
         """The task's return value, its exception, or the meta of its custom state."""
-        return self._look().result
+        return self._read_meta().result
 
     info = result
 
     @property
     def traceback(self) -> str | None:
         """The traceback of its last failure, as text."""
-        return self._look().traceback
+        return self._read_meta().traceback
 
     def ready(self) -> bool:
         """Return True if the task has ended."""
@@ -183,9 +183,9 @@ class AsyncResult:
         """Return True if the task has failed permanently."""
         return self.state == states.FAILURE
 
-    def maybe_throw(self, propagate: bool = True, callback: Any = None) -> Any:  # noqa: FBT001, FBT002 - as users call it
+    def maybe_throw(self, propagate: bool = True, callback: Any = None) -> Any:  # noqa: FBT001, FBT002 - Celery's signature
         """Raise the task's exception if it failed or was revoked. Otherwise return its result."""
-        meta = self._look()
+        meta = self._read_meta()
         if meta.state in states.PROPAGATE_STATES and propagate:
             raise meta.result
         if callback is not None:
@@ -195,7 +195,7 @@ class AsyncResult:
     maybe_reraise = maybe_throw
 
     def _view(self, name: str) -> Any:
-        view = self._look().view
+        view = self._read_meta().view
         return None if view is None else getattr(view, name)
 
     @property
@@ -241,12 +241,12 @@ class AsyncResult:
     def children(self) -> list[Any]:
         """The results of the tasks that it pushed, and of its links. Known once it has ended."""
         queue = default_queue()
-        found = kept(queue.store, CHILDREN, self.id)
+        found = load(queue.store, CHILDREN, self.id)
         if isinstance(found, str):
             raise Unsupported(found)
         return [result_from_tuple(one, self._app) for one in found] if isinstance(found, list) else []
 
-    def iterdeps(self, intermediate: bool = False) -> Iterator[tuple[Any, Any]]:  # noqa: FBT001, FBT002 - as users call it
+    def iterdeps(self, intermediate: bool = False) -> Iterator[tuple[Any, Any]]:  # noqa: FBT001, FBT002 - Celery's signature
         """Yield (parent, result) for this result and all its descendants, breadth first.
 
         Raises:
@@ -261,7 +261,7 @@ class AsyncResult:
             elif not intermediate:
                 raise IncompleteStream(f"task {result.id} has not ended, and may push more")
 
-    def collect(self, intermediate: bool = False, **kwargs: Any) -> Iterator[tuple[Any, Any]]:  # noqa: FBT001, FBT002 - as users call it
+    def collect(self, intermediate: bool = False, **kwargs: Any) -> Iterator[tuple[Any, Any]]:  # noqa: FBT001, FBT002 - Celery's signature
         """Yield (result, value) for this result and all its descendants, waiting as `get` does."""
         return ((result, result.get(**kwargs)) for _, result in self.iterdeps(intermediate))
 
@@ -269,7 +269,7 @@ class AsyncResult:
         """Return the value of the last result that `collect` yields."""
         return [value for _, value in self.collect()][-1]
 
-    def build_graph(self, intermediate: bool = False) -> dict[Any, list[Any]]:  # noqa: FBT001, FBT002 - as users call it
+    def build_graph(self, intermediate: bool = False) -> dict[Any, list[Any]]:  # noqa: FBT001, FBT002 - Celery's signature
         """Return a mapping from this result and each descendant to its children."""
         graph = _Graph()
         for by, result in self.iterdeps(intermediate):
@@ -283,7 +283,7 @@ class AsyncResult:
         """The result of `build_graph()`."""
         return self.build_graph()
 
-    def revoke(self, connection: Any = None, terminate: bool = False, signal: Any = None, **_: Any) -> None:  # noqa: FBT001, FBT002 - as users call it
+    def revoke(self, connection: Any = None, terminate: bool = False, signal: Any = None, **_: Any) -> None:  # noqa: FBT001, FBT002 - Celery's signature
         """Cancel the task. A running one is cancelled only with `terminate`."""
         del connection, signal
         queue = default_queue()
@@ -344,8 +344,8 @@ def _quoted(task_id: str) -> str:
     return '"' + task_id.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
-def _orders(queue: Queue) -> Orders:
-    return Orders(lambda: queue.store, lambda: broadcasts_to(cluster_beside(queue.url, None), queue.url))
+def _orders(queue: Queue) -> AdminCommands:
+    return AdminCommands(lambda: queue.store, lambda: broadcasts_to(cluster_beside(queue.url, None), queue.url))
 
 
 def failure_of(failed: JobFailed) -> BaseException:
@@ -363,7 +363,7 @@ class EagerResult(AsyncResult):
         super().__init__(id, task_name=name)
         self._meta = Meta(state, ret_value, traceback)
 
-    def _look(self) -> Meta:
+    def _read_meta(self) -> Meta:
         assert self._meta is not None  # noqa: S101 - set above
         return self._meta
 
@@ -371,12 +371,12 @@ class EagerResult(AsyncResult):
         """Return True: the task has already run."""
         return True
 
-    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - as users call it
+    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - Celery's signature
             disable_sync_subtasks: bool = True, **__: Any) -> Any:
         """Return the task's result or raise its exception. Within a task, raises as `AsyncResult.get`."""
         del timeout
         check_may_wait(disabled=disable_sync_subtasks)
-        meta = self._look()
+        meta = self._read_meta()
         if meta.state in states.PROPAGATE_STATES:
             error = meta.result if isinstance(meta.result, BaseException) else RuntimeError(meta.result)
             if propagate:
@@ -426,7 +426,7 @@ class ResultSet:
         except ValueError:
             raise KeyError(result) from None
 
-    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - as users call it
+    def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - Celery's signature
             **more: Any) -> list[Any]:
         """Wait for all results and return them in order. `timeout` is the total seconds. Raises as AsyncResult.get."""
         deadline_s = None if timeout is None else time.monotonic() + timeout
@@ -531,7 +531,7 @@ class GroupResult(ResultSet):
         del backend
         queue = default_queue()
         for task_id in (*reversed(self.as_list()), str(self.id)):
-            if keep(queue.store, flow_of(job_of(queue, task_id)), GROUP, {str(self.id): ids_of(self)}):
+            if save(queue.store, flow_of(job_of(queue, task_id)), GROUP, {str(self.id): ids_of(self)}):
                 return self
         raise Unsupported("GroupResult.save keeps a group with its tasks, and the store has none of them: push first")
 
@@ -544,7 +544,7 @@ class GroupResult(ResultSet):
     def restore(cls, id: str, backend: Any = None, app: Any = None) -> Any:  # noqa: A002 - Celery's name
         """Return the group that was saved with this id, or None."""
         del backend
-        found = kept(default_queue().store, GROUP, str(id))
+        found = load(default_queue().store, GROUP, str(id))
         return None if found is None else result_from_tuple(found, app)
 
     def __bool__(self) -> bool:
@@ -575,4 +575,4 @@ def result_from_tuple(r: Any, app: Any = None) -> Any:
         case [str(own), None]:
             return AsyncResult(own, app=app)
         case _:
-            raise CodecError(f"this is not what as_tuple() gives of a result: {r!r}"[:300])
+            raise CodecError(f"expected the value of a result's as_tuple(): {r!r}"[:300])

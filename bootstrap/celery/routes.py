@@ -10,7 +10,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from callboard.celery.exceptions import ImproperlyConfigured, Unsupported
-from callboard.celery.queuenames import ours
+from callboard.celery.queue_names import ours
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -62,7 +62,8 @@ def _router(route: Any) -> Callable[..., Any]:
     try:
         return partial(_look_up, dict([route] if _is_pair(route) else route))
     except (TypeError, ValueError) as error:
-        raise ImproperlyConfigured(f"task_routes has {route!r}, which is no dict, list of pairs or router") from error
+        raise ImproperlyConfigured(f"task_routes has {route!r}, which is not a dict, list of pairs "
+                                   "or router") from error
 
 
 @cache

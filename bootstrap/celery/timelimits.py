@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from callboard.backends.executors.timelimit import raising
+from callboard.backends.executors.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.celery.exceptions import SoftTimeLimitExceeded
 from callboard.core import errors
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class TimeLimitExceeded(errors.TimeLimitExceeded):
-    """The error of a task that exceeded its `time_limit`. Its argument is the limit."""
+    """The error of a task that exceeded its `time_limit`. Its argument is the limit. Its path is stored."""
 
     def __init__(self, limit_s: float) -> None:
         """Keep the limit."""

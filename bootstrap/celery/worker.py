@@ -15,7 +15,7 @@ from callboard.celery.beat import declare_entries
 from callboard.celery.current import apps
 from callboard.celery.routes import routers_of
 from callboard.celery.settings import setting_of
-from callboard.core.defining.hooks import on_child_start, on_child_stop, on_node_start
+from callboard.core.definitions.hooks import on_child_start, on_child_stop, on_node_start
 
 _LOG: Final = logging.getLogger("callboard.celery")
 
@@ -68,12 +68,12 @@ def begin_node() -> None:
     _set_up_logs()
     signals.worker_init.send(worker)
     signals.worker_ready.send(worker)
-    _tell_of_unread(app)
+    _warn_of_unread(app)
 
 
-def _tell_of_unread(app: Any) -> None:
+def _warn_of_unread(app: Any) -> None:
     if unread := sorted(name for name in app.conf.set_by_project() if setting_of(name) is None):
-        _LOG.warning("callboard does not read these settings, which are none of Celery's: %s", ", ".join(unread))
+        _LOG.warning("callboard does not read these settings, which are not Celery settings: %s", ", ".join(unread))
     if "ddtrace" in sys.modules:
         _LOG.warning("ddtrace looks for apps of Celery's own class, so it does not trace these tasks: use "
                      "callboard.tracing, whose spans are OpenTelemetry's")

@@ -15,7 +15,7 @@ from callboard.core.errors import CodecError, NotFound, ResultLost, Unsealed, Us
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
-    from callboard.core.defining.definition import JobDefinition
+    from callboard.core.definitions.definition import JobDefinition
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, NewJob, TakenJob
 
@@ -27,14 +27,14 @@ if TYPE_CHECKING:
 @store_options
 @json_option
 def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any) -> int:
-    """Run a job of the store here and now, and write nothing back.
+    """Run a stored job in this process, without writing to the store.
 
     \b
       callboard replay 01893... --app myapp.jobs
       callboard replay 01893... --app myapp.jobs --pdb
 
     The job has its id, arguments, headers and tags, and runs within the app's hooks, without a time limit. In the store
-    it stays as it is. Jobs that it pushes and events that it sends are listed, and left out. Steps that an earlier
+    it stays as it is. Jobs that it pushes and events that it sends are listed, not stored. Steps that an earlier
     attempt did are not repeated. Where it would sleep or wait, the replay ends, and says so. All else that the job does
     is real: it sends its mails and writes its rows.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
@@ -42,7 +42,7 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
 
     from callboard.connections import put_between  # noqa: PLC0415 - as above
     from callboard.core.registry import registry  # noqa: PLC0415 - as above
-    from callboard.standins.unwritten import Left, unwritten  # noqa: PLC0415 - as above
+    from callboard.fakes.read_only_store import Left, unwritten  # noqa: PLC0415 - as above
 
     config = Config(flags)
     app = app_of(config, f"callboard replay {job_id}")
@@ -59,7 +59,7 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
         with as_on_a_node(definition, trace=trace, as_json=as_json):
             result, error, waits = _run(row, definition)
     if as_json:
-        from callboard.backends.executors.runjob import describe  # noqa: PLC0415 - as above
+        from callboard.backends.executors.job_runner import describe  # noqa: PLC0415 - as above
 
         told = None if error is None else describe(error)
         say_json({"id": row.id, "name": row.name, "completed": error is None and not waits, "result": result,
@@ -77,8 +77,8 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
 def _row(store: JobStore, job_id: str) -> JobRecord:
     """Read a job and verify its arguments. Raises NotFound, or CodecError if they can't be read."""
     from callboard.core.body import read_body  # noqa: PLC0415 - as in replay
-    from callboard.core.notes import debounce  # noqa: PLC0415 - as in replay
-    from callboard.core.storing.ids import FLOW_NAME  # noqa: PLC0415 - as in replay
+    from callboard.core.kv import debounce  # noqa: PLC0415 - as in replay
+    from callboard.core.storage.ids import FLOW_NAME  # noqa: PLC0415 - as in replay
     from callboard.reads.results import unknown  # noqa: PLC0415 - as in replay
 
     row = debounce.find_job(store, job_id)
@@ -86,7 +86,7 @@ def _row(store: JobStore, job_id: str) -> JobRecord:
         raise unknown(job_id)
     if row.line == debounce.LINE:
         raise NotFound(f"job {job_id} is still being debounced, so its arguments may change: replay it once it is due, "
-                       f"which `callboard why {job_id}` tells", job_id)
+                       f"which `callboard why {job_id}` shows", job_id)
     if row.name == FLOW_NAME:
         raise UsageError(f"job {job_id} is a workflow, which runs nothing itself: replay one of its steps, which "
                          f"`callboard job {job_id}` names")
@@ -119,13 +119,13 @@ def _say_where(row: JobRecord) -> None:
 def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException | None, str]:
     """Run the job. Return its result, its exception, and a description of what it would wait for."""
     from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in replay
-    from callboard.backends.executors.runjob import Runs  # noqa: PLC0415 - as in replay
-    from callboard.backends.executors.stepmemory import store_of_jobs  # noqa: PLC0415 - as in replay
-    from callboard.core.notes.large import whole  # noqa: PLC0415 - as in replay
-    from callboard.core.running.errorgroups import parts_of  # noqa: PLC0415 - as in replay
-    from callboard.core.running.result import decode_result  # noqa: PLC0415 - as in replay
-    from callboard.core.running.runs import EndKind  # noqa: PLC0415 - as in replay
-    from callboard.core.running.verdict import QueueDefaults  # noqa: PLC0415 - as in replay
+    from callboard.backends.executors.durable.step_memory import store_of_jobs  # noqa: PLC0415 - as in replay
+    from callboard.backends.executors.job_runner import Runs  # noqa: PLC0415 - as in replay
+    from callboard.core.execution.error_groups import parts_of  # noqa: PLC0415 - as in replay
+    from callboard.core.execution.outcome import QueueDefaults  # noqa: PLC0415 - as in replay
+    from callboard.core.execution.result import decode_result  # noqa: PLC0415 - as in replay
+    from callboard.core.execution.runs import EndKind  # noqa: PLC0415 - as in replay
+    from callboard.core.kv.large_results import whole  # noqa: PLC0415 - as in replay
     from callboard.testing.engine import execute, no_note  # noqa: PLC0415 - as in replay
 
     def progress(_token: object, fields: dict[str, Any]) -> None:

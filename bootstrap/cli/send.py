@@ -18,7 +18,7 @@ ANSWERED = 4
 """The exit code if the event was already sent, or its wait has timed out."""
 
 
-@click.command("send", epilog=f"{EXIT_CODES} {ANSWERED}: it had its answer already.")
+@click.command("send", epilog=f"{EXIT_CODES} {ANSWERED}: the event was already sent, or its wait timed out.")
 @click.argument("job_id", metavar="ID")
 @click.argument("name")
 @click.argument("value", required=False, default="true")
@@ -36,7 +36,7 @@ def send(job_id: str, name: str, value: str, *, as_json: bool, **flags: Any) -> 
     VALUE is JSON, and true unless given. Only the first event of a name counts, and none after the wait for it has
     timed out. The command fails if the job does not exist or has ended.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    from callboard.control.sending import send_event  # noqa: PLC0415 - as in options.client_of
+    from callboard.client import send_event  # noqa: PLC0415 - as in options.client_of
 
     given = _value(value)
     sent = send_event(client_of(Config(flags)).queue, job_id, name, given)
@@ -53,9 +53,9 @@ def _value(text: str) -> Any:
         return json.loads(text, parse_constant=_no_number)
     except (ValueError, RecursionError) as error:
         why = error if isinstance(error, ValueError) else "it is nested too deeply"
-        raise InvalidArgument(f"the value {text[:60]!r} is no JSON: {why}. Write true, false, a number, or a text with "
-                              "quotes of its own, as in '\"yes\"'", cause=error) from error
+        raise InvalidArgument(f"the value {text[:60]!r} is not valid JSON: {why}. Write true, false, a number, or a "
+                              "text with quotes of its own, as in '\"yes\"'", cause=error) from error
 
 
 def _no_number(word: str) -> NoReturn:
-    raise ValueError(f"{word} is no number")
+    raise ValueError(f"{word} is not a number")

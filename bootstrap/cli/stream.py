@@ -13,22 +13,22 @@ from callboard.config.sources import Config
 from callboard.core.errors import ResultTimeout
 from callboard.core.text.pieces import running_text
 from callboard.core.text.printable import json_text, printable, printable_lines
-from callboard.jobviews import shown_value
+from callboard.reads.jobs import shown_value
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from callboard.core.notes.streams import Piece
+    from callboard.core.kv.streams import Piece
 
 
 @click.command("stream", epilog=EXIT_CODES)
 @click.argument("job_id", metavar="ID")
-@click.option("--after", metavar="PIECE", help="Begin behind the piece with this id; --json shows the ids.")
-@click.option("--no-follow", is_flag=True, help="Print what is there, and end.")
+@click.option("--after", metavar="PIECE", help="Start after the piece with this id; --json shows the ids.")
+@click.option("--no-follow", is_flag=True, help="Print what was emitted so far, and exit.")
 @store_options
 @json_option
 def stream(job_id: str, after: str | None, *, no_follow: bool, as_json: bool, **flags: Any) -> int:
-    """Print what a job emits, as it comes.
+    """Follow the stream that a job emits.
 
     \b
       callboard stream chat:17

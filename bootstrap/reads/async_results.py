@@ -1,4 +1,4 @@
-"""Waiting for what a job returned, for asyncio: apart from `results.py`, as only who awaits needs asyncio."""
+"""Awaiting job results. This is separate from `results.py` so that synchronous programs need not import asyncio."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from callboard.backends.storethreads import threads_of
+from callboard.backends.store_threads import threads_of
 from callboard.core.errors import StoreUnavailable
 from callboard.reads.results import (
     LOOK_S,
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from datetime import timedelta
 
-    from callboard.core.ports import Bell, JobStore
+    from callboard.core.ports import JobStore, Subscription
     from callboard.core.records import JobRecord
 
 T = TypeVar("T")
@@ -35,7 +35,7 @@ T = TypeVar("T")
 
 async def await_result(store: JobStore, job_id: str, timeout: float | timedelta | None,  # noqa: ASYNC109 - as in wait_result, for callers of both
                        step: AwaitedStep | None = None) -> Any:
-    """As wait_result, for asyncio: the loop goes on meanwhile, and no thread waits."""
+    """Wait like `wait_result`, without blocking the event loop or a thread."""
     deadline_s = deadline_of(timeout)
     record = await _await_end(store, job_id, deadline_s, timeout, step)
     return await _with_retries(store, deadline_s, partial(returned_by, store, record)) if step is None else step.value
@@ -43,7 +43,7 @@ async def await_result(store: JobStore, job_id: str, timeout: float | timedelta 
 
 async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float | timedelta | None, *,  # noqa: ASYNC109 - as above
                         return_exceptions: bool = False) -> list[Any]:
-    """As wait_results, in the same way."""
+    """Wait like `wait_results`, without blocking the event loop or a thread."""
     deadline_s = deadline_of(timeout)
     results: list[Any] = []
     for part in parts_of(job_ids):
@@ -56,15 +56,15 @@ async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float 
 
 async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,  # noqa: ASYNC109 - as above
                      step: AwaitedStep | None = None) -> JobRecord:
-    """As wait_end."""
-    loop, rung = asyncio.get_running_loop(), asyncio.Event()
-    bells: list[Bell] = []
+    """Wait like `wait_end`."""
+    loop, notified = asyncio.get_running_loop(), asyncio.Event()
+    subscriptions: list[Subscription] = []
     over = threading.Event()
 
     def listen() -> None:
-        bells.append(store.listen(f"job-{job_id}", _into(loop, rung)))
+        subscriptions.append(store.listen(f"job-{job_id}", _into(loop, notified)))
         if over.is_set():  # cancelled meanwhile
-            bells[0].close()
+            subscriptions[0].close()
 
     try:
         await threads_of(store).run(listen)
@@ -76,15 +76,15 @@ async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: o
             if left_s <= 0:
                 raise await threads_of(store).run(partial(too_late, store, record, timeout, step))
             try:
-                await asyncio.wait_for(rung.wait(), min(LOOK_S, left_s))
+                await asyncio.wait_for(notified.wait(), min(LOOK_S, left_s))
             except TimeoutError:
                 continue
             finally:
-                rung.clear()
+                notified.clear()
     finally:
         over.set()
-        for bell in bells:
-            bell.close()  # at once, for it asks no server, and a thread might never come to it after a cancellation
+        for subscription in subscriptions:
+            subscription.close()  # inline: it calls no server, and a thread might never run it after a cancellation
 
 
 async def _with_retries(store: JobStore, deadline_s: float, read: Callable[[], T]) -> T:
@@ -96,9 +96,9 @@ async def _with_retries(store: JobStore, deadline_s: float, read: Callable[[], T
             await asyncio.sleep(outage.pause_s(error))
 
 
-def _into(loop: asyncio.AbstractEventLoop, rung: asyncio.Event) -> Callable[[], None]:
-    def ring() -> None:
+def _into(loop: asyncio.AbstractEventLoop, notified: asyncio.Event) -> Callable[[], None]:
+    def notify() -> None:
         if not loop.is_closed():
-            loop.call_soon_threadsafe(rung.set)
+            loop.call_soon_threadsafe(notified.set)
 
-    return ring
+    return notify

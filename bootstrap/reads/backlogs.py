@@ -1,28 +1,27 @@
-"""What waits in each queue, and how long that lasts by the history of the last minutes."""
+"""Each queue's backlog, and the time to clear it at the rate of the last minutes."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from callboard.core.limits.held import Why
-from callboard.core.notes.waits import read_waits
-from callboard.core.watching.forecast import LOOK_BACK_MINUTES, growth, minutes_left, pace
-from callboard.core.watching.minutes import MINUTE_MS, History
-from callboard.core.watching.waiting import Stopped, Waits, within_hours
-from callboard.reads.keywaits import read_keys
+from callboard.core.kv.waits import read_keys, read_waits
+from callboard.core.limits.wait_reason import HoldReason
+from callboard.core.monitoring.forecast import LOOK_BACK_MINUTES, growth, minutes_left, pace
+from callboard.core.monitoring.minutes import MINUTE_MS, History
+from callboard.core.monitoring.waiting import Stopped, Waits, within_hours
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.notes.hours import Opening
+    from callboard.core.kv.opening_hours import Opening
+    from callboard.core.monitoring.forecast import Pace
     from callboard.core.ports import JobStore
     from callboard.core.records import QueueCounts, WaitingCount
-    from callboard.core.watching.forecast import Pace
 
 
 
 class Backlog(NamedTuple):
-    """What waits in a queue, and how that goes on; the attributes are those of `callboard.status.QueueView`."""
+    """A queue's backlog and forecast. The attributes are those of `callboard.status.QueueView`."""
 
     waits: Waits
     stopped: tuple[Stopped, ...] = ()
@@ -32,14 +31,14 @@ class Backlog(NamedTuple):
 
 def read_backlogs(store: JobStore, counts: Sequence[QueueCounts], counted: Sequence[WaitingCount],
                   hours: Mapping[str, Opening], history: History | None = None) -> dict[str, Backlog]:
-    """Of each queue in which something waits. Raises StoreUnavailable.
+    """Return the backlog of each queue that has waiting jobs. Raises StoreUnavailable.
 
     Args:
-        store: to read.
-        counts: of all queues.
-        counted: what `store.waiting()` said.
-        hours: of the queues that have some.
-        history: of the last minutes, by who has read them.
+        store: The store.
+        counts: The counts of all queues.
+        counted: The result of `store.waiting()`.
+        hours: The opening hours of the queues that have them.
+        history: The last minutes' statistics, if the caller has read them.
     """
     now_ms = store.store_now_ms()
     found = within_hours(read_waits(store, counts, now_ms, counted), hours)
@@ -59,19 +58,19 @@ def _stopped(store: JobStore, keys: Collection[str]) -> dict[str, Stopped]:
     if not keys:
         return {}
     known = read_keys(store, keys)
-    found = {key: Stopped(key, by_limit=True) for key in keys if known.why(key) is Why.SHUT}
+    found = {key: Stopped(key, by_limit=True) for key in keys if known.why(key) is HoldReason.SHUT}
     return found | {key: Stopped(key, stop.until_ms) for key in keys if (stop := known.stops.last(key))}
 
 
 def backlogs_s(store: JobStore, counts: Iterable[QueueCounts], now_ms: int, history: History | None = None,
                ) -> dict[str, float]:
-    """Seconds until a queue's ready jobs are gone, for each of which that can be told. Reads nothing where none is.
+    """Estimate the seconds to clear each queue's ready jobs, where possible. Nothing is read if none are ready.
 
     Args:
-        store: whose notes of the last minutes are read.
-        counts: of the queues.
-        now_ms: the store's clock.
-        history: of the last minutes, by who has read them.
+        store: The store to read statistics from.
+        counts: The queues' counts.
+        now_ms: The store's clock.
+        history: The last minutes' statistics, if the caller has read them.
     """
     waiting = {one.queue: one.ready for one in counts if one.ready and not one.paused}
     return {queue: minutes * 60 for queue, fast in _paces(store, waiting, now_ms, history).items()

@@ -7,17 +7,17 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import CodecError
-from callboard.core.notes.children import children_of, parents_of
-from callboard.core.notes.events import CHILD, For, awaited_at
-from callboard.core.notes.jobstates import in_parts, states_of
-from callboard.core.notes.sagas import undone_by
+from callboard.core.kv.children import children_of, parents_of
+from callboard.core.kv.events import CHILD, WaitKind, awaited_at
+from callboard.core.kv.job_states import in_parts, states_of
+from callboard.core.kv.sagas import undone_by
+from callboard.core.monitoring.family import ChildView, Remedy, children_in_error, failed_with_child, repeats_failure
 from callboard.core.records import JobState
-from callboard.core.storing.ids import flow_of
-from callboard.core.watching.family import ChildView, Remedy, children_in_error, failed_with_child, repeats_failure
-from callboard.core.workflows.flowplan import At
-from callboard.core.workflows.flows import plan_of
-from callboard.flowviews import cause_of, is_flow
-from callboard.reads.histories import read_deeds
+from callboard.core.storage.ids import flow_of
+from callboard.core.workflows.plan import At
+from callboard.core.workflows.progress import plan_of
+from callboard.reads.histories import read_steps
+from callboard.reads.workflows import cause_of, is_flow
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -39,7 +39,7 @@ def parent_ids(store: JobStore, job_ids: Sequence[str]) -> dict[str, str]:
     found = {flow: link.parent for part in in_parts(flows) for flow, link in parents_of(store, part).items()}
     for flow in set(flows).difference(found):  # earlier versions stored no link: the parent is known while it waits
         for job_id, awaited in awaited_at(store, flow, _PART).items():
-            if awaited.what is For.JOB:
+            if awaited.what is WaitKind.JOB:
                 found[flow] = job_id
     return {job_id: found[flow_of(job_id)] for job_id in job_ids if flow_of(job_id) in found}
 
@@ -53,9 +53,9 @@ def read_children(store: JobStore, job_id: str, limit: int = _ALL) -> tuple[list
     """Return a job's children, oldest first, and how many are left out. Completed ones are left out first."""
     known = {link.child: ChildView(link.child, link.name, "gone") for link in children_of(store, job_id, _ALL)}
     with suppress(CodecError):  # without the payload key, the links have to do
-        for did in read_deeds(store, job_id):
+        for did in read_steps(store, job_id):
             if child := did.begun.child:
-                known.pop(child, None)  # the memory has the exact order, and the children of earlier versions
+                known.pop(child, None)  # step records have the exact order, and the children of earlier versions
                 known[child] = ChildView(child, did.name, "completed" if did.done else "gone")
     for child, state in states_of(store, list(known)).items():
         if state is not JobState.FORGOTTEN:
@@ -94,7 +94,7 @@ def _records(store: JobStore, job_ids: Iterable[str]) -> dict[str, JobRecord]:
 
 
 def remedies(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, Remedy]:
-    """Return what helps each of these failed jobs, going by itself and its parents."""
+    """Return the way to recover each failed job, based on the job and its parents."""
     found = {job.id: Remedy(job) for job in jobs}
     reached = {job.id: job.id for job in jobs}
     for _ in range(_DEPTH_MAX):
@@ -113,7 +113,7 @@ def remedies(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, Remedy]:
 
 
 def remedy_of(store: JobStore, job: JobRecord) -> Remedy:
-    """Return what helps a job, going by its children too. One that was cancelled may have compensations."""
+    """Return the way to recover a job, considering its children too. A cancelled job may have compensations."""
     if job.state is not JobState.FAILED:
         undone = undone_by(store, [job.id]) if job.state is JobState.CANCELLED else {}
         return Remedy(job, job.id, undone[job.id]) if undone else Remedy(job)

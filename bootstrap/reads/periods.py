@@ -8,16 +8,16 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.notes.minutes import MINUTE, minute_note
-from callboard.core.notes.periods import ask_folded, read_folded, stretches_in
-from callboard.core.notes.values import InLine
-from callboard.core.watching.periods import HOUR, Period, in_steps
-from callboard.core.watching.stretches import by_minute
+from callboard.core.kv.minutes import MINUTE, minute_note
+from callboard.core.kv.periods import ask_folded, read_folded, rollups_in
+from callboard.core.kv.values import InList
+from callboard.core.monitoring.periods import HOUR, Period, in_steps
+from callboard.core.monitoring.rollups import by_minute
 
 if TYPE_CHECKING:
-    from callboard.core.notes.store import NoteStore
-    from callboard.core.watching.periods import Scale
-    from callboard.core.watching.stretches import Stretch
+    from callboard.core.kv.store import KvStore
+    from callboard.core.monitoring.periods import Scale
+    from callboard.core.monitoring.rollups import Rollup
 
 UNFOLDED_MAX: Final = 2_000
 """The maximum per-pool entries read for a period's last hour, and likewise for the time before."""
@@ -29,7 +29,7 @@ _BEHIND: Final = ("Some minutes are missing: no leader has summed them up yet. O
 class _Read(NamedTuple):
     """Rollups by their first minute, and the number of unreadable entries."""
 
-    stretches: dict[int, Stretch]
+    stretches: dict[int, Rollup]
     unreadable: int
 
 
@@ -39,9 +39,9 @@ class Periods:
     def __init__(self) -> None:
         """Start with an empty cache."""
         self._lock = threading.Lock()
-        self._kept: dict[tuple[int, tuple[InLine, ...]], _Read] = {}
+        self._kept: dict[tuple[int, tuple[InList, ...]], _Read] = {}
 
-    def read(self, store: NoteStore, scale: Scale, last: int | None = None) -> Period:
+    def read(self, store: KvStore, scale: Scale, last: int | None = None) -> Period:
         """Read the period that ends with minute `last`, or with the last complete one. Raises StoreUnavailable."""
         folded = read_folded(store)
         last = folded.now_minute - 1 if last is None else max(0, min(last, folded.now_minute - 1))
@@ -53,29 +53,29 @@ class Periods:
             one for one in young.stretches.items() if one[0] <= end)]) for end, read in zip(ends, old, strict=True))
         unreadable = sum(read.unreadable for read in (*old, young))
         left_out = ([] if whole else [_BEHIND]) + (
-            [f"Notes of the history that can't be read are left out: {unreadable:,}."] if unreadable else [])
+            [f"History entries that can't be read are left out: {unreadable:,}."] if unreadable else [])
         return Period(scale, last, steps, before, tuple(left_out))
 
-    def _folded(self, store: NoteStore, version: int, asks: tuple[InLine, ...]) -> _Read:
+    def _folded(self, store: KvStore, version: int, asks: tuple[InList, ...]) -> _Read:
         with self._lock:
             known = self._kept.get((version, asks))
         if known is None:
-            known = _Read(*stretches_in(note for notes in (store.notes(asks).notes if asks else ()) for note in notes))
+            known = _Read(*rollups_in(note for notes in (store.notes(asks).notes if asks else ()) for note in notes))
             with self._lock:
                 current = [one for one in self._kept.items() if one[0][0] == version]
                 self._kept = dict(current[-_KEPT_MAX:]) | {(version, asks): known}
         return known
 
 
-def _unfolded(store: NoteStore, spans: list[tuple[int, int]]) -> tuple[_Read, bool]:
+def _unfolded(store: KvStore, spans: list[tuple[int, int]]) -> tuple[_Read, bool]:
     """Return the minutes not yet rolled up, and whether they are complete. The last hour is queried separately."""
-    asks = [InLine(MINUTE, "", UNFOLDED_MAX, begin, end) for first, last in spans
+    asks = [InList(MINUTE, "", UNFOLDED_MAX, begin, end) for first, last in spans
             for begin, end in ((first, last - HOUR.steps), (max(first, last - HOUR.steps + 1), last)) if begin <= end]
     found = store.notes(asks).notes if asks else ()
     return (_Read(*by_minute(minute_note(note) for notes in found for note in notes)),
             all(len(notes) < UNFOLDED_MAX for notes in found))
 
 
-def read_period(store: NoteStore, scale: Scale, last: int | None = None) -> Period:
+def read_period(store: KvStore, scale: Scale, last: int | None = None) -> Period:
     """Read a period as `Periods.read` does, without a cache."""
     return Periods().read(store, scale, last)

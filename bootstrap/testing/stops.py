@@ -1,4 +1,4 @@
-"""A node that is stopping, for jobs in tests."""
+"""Simulation of a graceful shutdown, for jobs in tests."""
 
 from __future__ import annotations
 
@@ -7,26 +7,27 @@ from typing import TYPE_CHECKING
 
 from callboard.core.checks import whole
 from callboard.core.errors import QueueError
-from callboard.core.running.stopsign import put_up, stop_sign, take_down
+from callboard.core.execution.stop_signal import put_up, stop_sign, take_down
 
 if TYPE_CHECKING:
     from collections.abc import Generator
 
-_LOOKS_MAX = 1_000_000
+_CHECKS_MAX = 1_000_000
 
 
 @contextmanager
 def stopping(after: int = 0) -> Generator[None]:
-    """Within this block, jobs find that their node is stopping (`current_job().stopping`).
+    """Simulate a graceful shutdown within a `with` block, so that `current_job().stopping` is true.
 
     Args:
-        after: so many looks still say no; each wait is one look, and takes no time.
+        after: The number of checks that still return False, 0 by default. A wait for the shutdown counts as one check
+            and takes no time; while checks remain, it needs a timeout.
 
     Raises:
-        InvalidArgument: Raised when `after` is no whole number from 0 to 1,000,000.
+        InvalidArgument: `after` is not an integer from 0 to 1,000,000.
     """
     before = stop_sign()
-    put_up(_Looks(whole(after, "after", 0, _LOOKS_MAX)))
+    put_up(_Countdown(whole(after, "after", 0, _CHECKS_MAX)))
     try:
         yield
     finally:
@@ -35,8 +36,8 @@ def stopping(after: int = 0) -> Generator[None]:
             put_up(before)
 
 
-class _Looks:
-    """`callboard.core.running.stopsign.StopSign`."""
+class _Countdown:
+    """A `StopSignal` that is set after a number of checks."""
 
     def __init__(self, left: int) -> None:
         self._left = left

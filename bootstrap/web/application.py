@@ -1,10 +1,12 @@
-"""The ASGI application: routes, and the rules that hold for every request."""
+"""The dashboard's ASGI application: routes, static files, and checks that apply to every request."""
 
 from __future__ import annotations
 
 import hashlib
 import inspect
 from functools import partial
+from importlib.resources import files
+from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import parse_qsl
 
@@ -15,13 +17,13 @@ from starlette.middleware import Middleware
 from starlette.responses import PlainTextResponse, RedirectResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from callboard.backends.executors.djangodb import django_connections, uses_django
+from callboard.backends.executors.django_db import django_connections, uses_django
 from callboard.client import Client
 from callboard.config.settings import DEFAULT_STORE
-from callboard.core.cluster.commandcheck import BY_MAX
+from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.errors import Conflict, InvalidArgument, NotFound, QueueError, Unavailable
 from callboard.core.text.printable import printable
-from callboard.web import board, changes, failures, jobs, nodes, onejob, queues, schedule, work, workflow, workflows
+from callboard.web import board, changes, failures, job_detail, jobs, nodes, queues, schedule, work, workflow, workflows
 from callboard.web.access import (
     HEADERS,
     Person,
@@ -31,23 +33,22 @@ from callboard.web.access import (
     host_typed,
     is_ours,
     is_served,
-    not_ours,
+    origin_error,
     role_of,
 )
-from callboard.web.arrival import Arrival, without_slash
 from callboard.web.axis import marks_of_minutes
 from callboard.web.bulk import Tasks
+from callboard.web.commands import is_sure, order_of
 from callboard.web.export import KINDS, export
-from callboard.web.files import Files
 from callboard.web.installation import UNNAMED, Installation, installation_of
 from callboard.web.jobs import ElsewhereError
-from callboard.web.look import Links, Look, Times
-from callboard.web.orders import is_sure, order_of
-from callboard.web.people import ANYBODY, UsersFileError
+from callboard.web.page_context import Links, PageContext, Times
 from callboard.web.reads import FRESH_S, Reads
+from callboard.web.redaction import MASKED
+from callboard.web.request_origin import RequestOrigin, without_slash
 from callboard.web.signin import asked_for, goes_on
 from callboard.web.snapshot import Kept
-from callboard.web.veil import MASKED
+from callboard.web.users import ANYBODY, UsersFileError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -56,11 +57,13 @@ if TYPE_CHECKING:
     from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
     from callboard.web.signin import Passwords
-
     Who = tuple[str, str] | None
     Login = Callable[[Request], Who | Awaitable[Who]]
 
-PAGES: Final[dict[str, tuple[str, str, Callable[[Look], dict[str, Any]]]]] = {
+_KINDS: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
+_OF_ALL: Final = ("board", "axis", "jobtypes")
+"""Base names of the styles and scripts that every page loads."""
+PAGES: Final[dict[str, tuple[str, str, Callable[[PageContext], dict[str, Any]]]]] = {
     "": ("Board", "board.html", board.page),
     "queue": ("Queues", "queue.html", queues.page),
     "jobs": ("Jobs", "jobs.html", jobs.page),
@@ -70,44 +73,71 @@ PAGES: Final[dict[str, tuple[str, str, Callable[[Look], dict[str, Any]]]]] = {
     "nodes": ("Nodes", "nodes.html", nodes.page),
     "schedule": ("Schedule", "schedule.html", schedule.page),
     "workflows": ("Workflows", "workflows.html", workflows.page),
-    "job": ("", "job.html", onejob.page),
+    "job": ("", "job.html", job_detail.page),
     "workflow": ("", "workflow.html", workflow.page),
 }
-"""By path: the name in the row of pages, its template, and what that shows."""
+"""Pages by path: the navigation label, the template, and the function that builds its variables."""
 FORM_MAX_BYTES: Final = 64 << 10
 _CACHED_S: Final = 3_600
-_NO_HOST: Final = ("no such host is served here: {!r}. If browsers call the board so, add it to its hosts (--host). If "
+_NO_HOST: Final = ("no such host is served here: {!r}. If it is the dashboard's name, add it to its hosts (--host). If "
                    "a proxy changed the Host header, have it pass on the browser's; in nginx: "
                    "proxy_set_header Host $http_host;")
 _CONFLICT: Final = "it has run again since, or another job holds its unique key"
-"""The store names that key, which is made of arguments."""
+"""A replacement for the store's message, which reveals a unique key derived from arguments."""
 _STATUS: Final = {NotFound: 404, InvalidArgument: 400, Unavailable: 503}
 
 
-def app(  # noqa: PLR0913 - the board's settings, each by its name
+class Files:
+    """The static files, read once.
+
+    Attributes:
+        version: A hash of all files. It is part of their URLs, so that browsers can cache them.
+    """
+
+    def __init__(self) -> None:
+        """Load the files from the package."""
+        found = sorted((files("callboard.web") / "static").iterdir(), key=lambda one: one.name)
+        self._bytes = {one.name: one.read_bytes() for one in found if PurePosixPath(one.name).suffix in _KINDS}
+        self.version = hashlib.sha256(b"".join(self._bytes.values())).hexdigest()[:12]
+
+    def get(self, name: str) -> tuple[bytes, str] | None:
+        """Return a file's content and media type, or None if it does not exist."""
+        return (self._bytes[name], _KINDS[PurePosixPath(name).suffix]) if name in self._bytes else None
+
+    def of(self, template: str, suffix: str) -> list[str]:
+        """Return the names of a page's styles (`.css`) or scripts (`.js`), shared ones first."""
+        names = dict.fromkeys(f"{stem}{suffix}" for stem in (*_OF_ALL, PurePosixPath(template).stem))
+        return [name for name in names if name in self._bytes]
+
+
+def app(  # noqa: PLR0913 - one keyword per setting
     store: str = DEFAULT_STORE, cluster: str | None = None, *, login: Login, hosts: Collection[str] = (),
     cluster_key: str | None = None, arguments: str = "read", masks: Collection[str] = (), name: str | None = None,
     colour: str | None = None,
 ) -> Starlette:
-    """The operators' pages, to be mounted into an application of your own, or served by themselves.
+    """Create the web dashboard, to mount in your own application or serve by itself.
 
     Args:
-        store: the cluster's store, as for `callboard.Client`.
-        cluster: its cluster backend, if it is not the store's own database.
-        cluster_key: the key of the nodes' messages, if they have one.
-        login: from a request (Starlette's) to who he is and what he may do: a name, and "read", "operate" or "delete".
-            None refuses him. It may be async; else it is called in a thread, where it may wait.
-        hosts: names by which it may be called, such as "board.example.org"; a request for another one is refused. None
-            given: the application around it sees to that. One with a port ("board.example.org:8080") says where
-            browsers find it, too, behind a proxy that changes the Host header.
-        arguments: the least role that sees what is in jobs: arguments, results, what they printed and why they failed.
-        masks: names of arguments and headers whose values no page shows, such as "iban" or "card_*", beside those of
-            passwords, secrets and tokens.
-        name: of the installation, such as "production", 40 characters at most: on each page, and in each question.
-        colour: at the top of each page: "green" (None), "red", "amber", "blue", "violet" or "grey".
+        store: The store's address, as for `callboard.Client`.
+        cluster: The cluster backend's address, if it is not the store's own database.
+        login: A function that takes a Starlette request and returns a user name and a role ("read", "operate" or
+            "delete"), or None to deny access. It may be async. Otherwise it runs in a thread and may block.
+        hosts: Allowed host names, such as "board.example.org". If empty, the enclosing application must check them. A
+            host with a port ("board.example.org:8080") is also accepted as the origin of forms, which is needed behind
+            a proxy that rewrites the Host header.
+        cluster_key: The key that authenticates the nodes' messages, if they use one.
+        arguments: The lowest role that may see job arguments, results, output and error messages.
+        masks: Names of arguments and headers to mask on every page, such as "iban" or "card_*". Passwords, secrets and
+            tokens are always masked.
+        name: The installation's name, such as "production", shown on every page and confirmation. At most 40
+            characters.
+        colour: The header's colour: "green" (the default), "red", "amber", "blue", "violet" or "grey".
+
+    Returns:
+        An ASGI application.
 
     Raises:
-        UsageError: Raised when an address, the role, the name or the colour is wrong.
+        UsageError: An address, the role, the name or the colour is invalid.
     """
     seeing, installation = role_of(arguments), installation_of(name, colour)
     client = Client(store, cluster, cluster_key=cluster_key)
@@ -115,19 +145,19 @@ def app(  # noqa: PLR0913 - the board's settings, each by its name
 
 
 class Site:
-    """The pages of one cluster."""
+    """The dashboard of one cluster."""
 
     def __init__(self, client: Client, login: Login, passwords: Passwords | None = None, *,
                  seeing: Role = Role.READ, masks: Collection[str] = (), installation: Installation = UNNAMED) -> None:
-        """Nothing is read before somebody looks.
+        """Set up the dashboard. The store is not read until the first request.
 
         Args:
-            client: of the cluster.
-            login: see `app`.
-            passwords: who is not known may sign in.
-            seeing: the least role that sees what is in jobs.
-            masks: see `app`.
-            installation: its name and colour.
+            client: The cluster's client.
+            login: See `app`.
+            passwords: If given, unauthenticated users can sign in with a password.
+            seeing: The lowest role that may see job payloads.
+            masks: See `app`.
+            installation: The name and colour in the header.
         """
         self._installation = installation
         self._client = client
@@ -144,7 +174,7 @@ class Site:
         self._files = Files()
 
     def application(self, hosts: Collection[str]) -> Starlette:
-        """With its rules around it."""
+        """Build the ASGI application with its middleware."""
         typed = frozenset(host_typed(host) for host in hosts)
         names = frozenset(host_of(host) for host in typed)
         self._hosts = typed - names  # those with a port
@@ -164,45 +194,46 @@ class Site:
         return Response(found[0], media_type=found[1], headers={"Cache-Control": f"public, max-age={_CACHED_S}"})
 
     def _ask_login(self, request: Request) -> Any:
-        """No request of Django's is around it, which would close this thread's connections when they have broken."""
+        """Call `login`. This is outside Django's request cycle, so broken connections must be closed here."""
         if not uses_django():
             return self._login(request)
         with django_connections(request):
             return self._login(request)
 
     async def _who(self, request: Request) -> Person | None:
-        found = await run_in_threadpool(self._ask_login, request)  # which may read a database
+        found = await run_in_threadpool(self._ask_login, request)  # it may query a database
         who = await found if inspect.isawaitable(found) else found
         if who is None:
             return None
         role = role_of(who[1])
         return Person(printable(who[0])[:BY_MAX], role, sees=role >= self._seeing, masks=self._masks)
 
-    def _stranger(self, request: Request, query: Mapping[str, str]) -> Response:
-        """Ask who he is, and keep in mind what he wanted."""
+    def _unauthenticated(self, request: Request, query: Mapping[str, str]) -> Response:
+        """Redirect an unauthenticated user to the sign-in page, remembering the requested page."""
         if self._passwords is None:
-            raise RefusedError("you may not look at this")
+            raise RefusedError("you do not have permission to view this page")
         return RedirectResponse(Links.of(request).page("sign-in", **query), 303)
 
     def _check_ours(self, request: Request, what: str) -> None:
-        """Refuse what comes from a page of somebody else's. Raises RefusedError."""
-        if not is_ours(request.headers, (*self._hosts, *Arrival.of(request.scope).hosts)):
-            raise RefusedError(not_ours(request.headers, what))
+        """Raise RefusedError for a cross-origin request."""
+        if not is_ours(request.headers, (*self._hosts, *RequestOrigin.of(request.scope).hosts)):
+            raise RefusedError(origin_error(request.headers, what))
 
-    def _look(self, request: Request, person: Person) -> Look:
-        return Look(self._client, self._reads.round(), self._kept, self._tasks, person, Times.of(request),
-                    Links.of(request), dict(request.query_params))
+    def _context(self, request: Request, person: Person) -> PageContext:
+        return PageContext(self._client, self._reads.round(), self._kept, self._tasks, person, Times.of(request),
+                           Links.of(request), dict(request.query_params))
 
-    async def _page(self, path: str, answer: Callable[[str, Request, Look], Response], request: Request) -> Response:
+    async def _page(self, path: str, answer: Callable[[str, Request, PageContext], Response],
+                    request: Request) -> Response:
         person = await self._who(request)
         if person is None:
-            page = "jobs" if path in KINDS else path  # a file would leave the page for signing in as it is
-            return self._stranger(request, asked_for(page, request.query_params))
-        return await run_in_threadpool(answer, path, request, self._look(request, person))
+            page = "jobs" if path in KINDS else path  # a download would leave the sign-in page on screen
+            return self._unauthenticated(request, asked_for(page, request.query_params))
+        return await run_in_threadpool(answer, path, request, self._context(request, person))
 
-    def _answer(self, path: str, request: Request, look: Look) -> Response:
-        """The page, or that it is what the browser has."""
-        key = (path, str(request.query_params), look.person, look.times.name, look.times.is_his, look.to.root)
+    def _answer(self, path: str, request: Request, look: PageContext) -> Response:
+        """Return the page, or 304 if the browser's copy is current."""
+        key = (path, str(request.query_params), look.person, look.times.name, look.times.is_local, look.to.root)
         try:
             body = look.reads.get(key, lambda: self._draw(path, look))
         except ElsewhereError as elsewhere:
@@ -211,13 +242,13 @@ class Site:
             return self._failed(look, error)
         mark = hashlib.sha256(body).hexdigest()[:32]
         headers = {"ETag": f'"{mark}"', "Cache-Control": "private, no-cache"}
-        # A proxy that packs the page changes its mark: nginx to W/"mark", Apache and Caddy to "mark-gzip".
+        # Compressing proxies change the ETag: nginx to W/"mark", Apache and Caddy to "mark-gzip".
         if mark in request.headers.get("if-none-match", ""):
             return Response(status_code=304, headers=headers)
         return Response(body, media_type="text/html", headers=headers)
 
-    def _export(self, kind: str, _: Request, look: Look) -> Response:
-        """What matches, as a file."""
+    def _export(self, kind: str, _: Request, look: PageContext) -> Response:
+        """Return the matching jobs as a download."""
         try:
             parts = export(look, kind)
         except QueueError as error:
@@ -225,12 +256,12 @@ class Site:
         return StreamingResponse(parts, media_type=KINDS[kind], headers={
             "Content-Disposition": f'attachment; filename="jobs.{kind}"', "Cache-Control": "no-store"})
 
-    def _draw(self, path: str, look: Look) -> bytes:
+    def _draw(self, path: str, look: PageContext) -> bytes:
         title, template, page = PAGES[path]
         tab = {"job": "jobs", "workflow": "workflows"}.get(path, path)
         return self._render(template, look, **{"title": title, "tab": tab, "snapshot": look.now, **page(look)})
 
-    def _render(self, template: str, look: Look, **more: Any) -> bytes:
+    def _render(self, template: str, look: PageContext, **more: Any) -> bytes:
         tabs = [(path, title) for path, (title, _, _) in PAGES.items() if title]
         base = {"signs": self._passwords is not None, "look": look, "to": look.to, "at": look.times.at, "tab": "-",
                 "marks_of_minutes": partial(marks_of_minutes, look),
@@ -239,21 +270,21 @@ class Site:
                 "may_give": partial(_may_give, look), "installation": self._installation}
         return self._templates.get_template(template).render({**base, **more}).encode()
 
-    def _failed(self, look: Look, error: QueueError) -> Response:
+    def _failed(self, look: PageContext, error: QueueError) -> Response:
         status = next((code for kind, code in _STATUS.items() if isinstance(error, kind)), 409)
         text = error.message if look.person.sees or not isinstance(error, Conflict) else _CONFLICT
         body = self._render("failed.html", look, title="Not done", text=text)
         return Response(body, status, media_type="text/html", headers={"Cache-Control": "no-store"})
 
     async def _ask_name(self, request: Request, place: str | None = None) -> Response:
-        """`place`: where he wanted to go who gave a wrong password."""
+        """Show the sign-in form. After a wrong password, `place` is the page that the user asked for."""
         wrong, query = place is not None, request.query_params
-        body = self._render("signin.html", self._look(request, ANYBODY), title="Sign in", wrong=wrong,
+        body = self._render("signin.html", self._context(request, ANYBODY), title="Sign in", wrong=wrong,
                             place=query.get("to", "") if place is None else place, late=query.get("late") == "yes")
         return Response(body, 403 if wrong else 200, media_type="text/html", headers={"Cache-Control": "no-store"})
 
     async def _sign_in(self, request: Request) -> Response:
-        self._check_ours(request, "one signs in")
+        self._check_ours(request, "you can sign in only")
         fields = await _form(request)
         place, name = fields.get("to", ""), fields.get("name", "").strip()
         cookie = await self._passwords.begin(name, fields.get("password", "")) if self._passwords else None
@@ -265,7 +296,7 @@ class Site:
         return answer
 
     async def _sign_out(self, request: Request) -> Response:
-        self._check_ours(request, "one signs out")
+        self._check_ours(request, "you can sign out only")
         to = Links.of(request)
         answer = RedirectResponse(to.page("sign-in"), 303)
         for name in self._passwords.end(request) if self._passwords else ():
@@ -273,16 +304,16 @@ class Site:
         return answer
 
     async def _order(self, request: Request) -> Response:
-        """Orders are given by pages of ours alone, and by who may."""
-        self._check_ours(request, "orders are given")
+        """Run an admin command if the request is same-origin and the user is authorised."""
+        self._check_ours(request, "admin commands are accepted only")
         person = await self._who(request)
         fields = await _form(request)
         if person is None:
             page, _, query = _back(Links(""), fields).lstrip("/").partition("?")
-            return self._stranger(request, {**asked_for(page, dict(parse_qsl(query))), "late": "yes"})
-        return await run_in_threadpool(self._obey, self._look(request, person), fields)
+            return self._unauthenticated(request, {**asked_for(page, dict(parse_qsl(query))), "late": "yes"})
+        return await run_in_threadpool(self._run_command, self._context(request, person), fields)
 
-    def _obey(self, look: Look, fields: Mapping[str, str]) -> Response:
+    def _run_command(self, look: PageContext, fields: Mapping[str, str]) -> Response:
         try:
             order = order_of(fields)
             if not look.may(order.role):
@@ -299,13 +330,13 @@ class Site:
         return RedirectResponse(order.back(look.to, fields), 303)
 
 
-def _may_give(look: Look, order: str) -> bool:
-    """Each button asks this, so no page can offer what would be refused."""
+def _may_give(look: PageContext, order: str) -> bool:
+    """Return True if the user may run the command. Every button checks this, so none offers what would be denied."""
     return look.may(order_of({"order": order}).role)
 
 
 def _back(to: Links, fields: Mapping[str, str]) -> str:
-    """The page on which an order was given; the first one where that can't be told."""
+    """Return the page that a command came from, or the home page if that is unknown."""
     try:
         return order_of(fields).back(to, fields)
     except QueueError:
@@ -313,9 +344,9 @@ def _back(to: Links, fields: Mapping[str, str]) -> str:
 
 
 def _cookie(request: Request, to: Links) -> dict[str, Any]:
-    """How a browser keeps the cookie: for the board's path, and for TLS alone where he came by it.
+    """Return the cookie's attributes: the dashboard's path, and `secure` if the user came over TLS.
 
-    Where the path is not known, it is the one that the browser sees.
+    If the path is unknown, the browser's default applies.
     """
     secure = request.url.scheme == "https" or request.headers.get("origin", "").startswith("https://")
     path = None if to.root.startswith(".") else to.root or "/"
@@ -323,12 +354,12 @@ def _cookie(request: Request, to: Links) -> dict[str, Any]:
 
 
 def _refused(_: Request, why: Exception) -> Response:
-    """In words: a wrong file of users lets nobody in, and who looks after the board reads here what is wrong."""
+    """Return the reason as plain text, so that an administrator can see what is wrong with a broken users file."""
     return PlainTextResponse(str(why), 503 if isinstance(why, UsersFileError) else 403)
 
 
 async def _form(request: Request) -> dict[str, str]:
-    """What a form sent; nothing of what is too long."""
+    """Parse a form's fields. An oversized body gives none."""
     body = b""
     async for part in request.stream():
         body += part
@@ -341,15 +372,15 @@ async def _form(request: Request) -> dict[str, str]:
 
 
 class Rules:
-    """What holds for every request: a name that is served, and headers that keep browsers from doing more."""
+    """Middleware that checks the Host header and adds security headers."""
 
     def __init__(self, app: ASGIApp, hosts: Collection[str]) -> None:
-        """`hosts`: the names; none: any."""
+        """Wrap an application. An empty `hosts` allows any host."""
         self._app = app
         self._hosts = hosts
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer, or refuse."""
+        """Pass the request on, or reject it."""
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return

@@ -1,4 +1,4 @@
-"""The board: what was, what is, and what comes, a line for each queue."""
+"""The overview page: history, current state and forecast, with one row per queue."""
 
 from __future__ import annotations
 
@@ -6,10 +6,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from markupsafe import Markup
 
-from callboard.core.watching.attention import most_telling
-from callboard.web import strips
+from callboard.core.monitoring.attention import most_telling
+from callboard.web import charts
 from callboard.web.access import Role
-from callboard.web.coming import (
+from callboard.web.failures import buttons_of
+from callboard.web.headline import sentence, under
+from callboard.web.upcoming import (
     SOON_MINUTES,
     due_minutes,
     empties,
@@ -20,27 +22,25 @@ from callboard.web.coming import (
     ticks,
     waiting_told,
 )
-from callboard.web.failures import acts_of
-from callboard.web.headline import sentence, under
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.watching.attention import Stuck
+    from callboard.core.monitoring.attention import Stuck
     from callboard.status import QueueView
-    from callboard.web.look import Look
-    from callboard.web.orders import Ask
+    from callboard.web.commands import Ask
+    from callboard.web.page_context import PageContext
     from callboard.web.snapshot import Snapshot
 
 ROWS_MAX: Final = 200
-"""Queues on the board; the busiest."""
+"""The maximum queues shown. The busiest are chosen."""
 WANTS_MAX: Final = 20
 _RATE_MINUTES: Final = 5
 _NOTHING: Final = Markup()
 
 
 class Row(NamedTuple):
-    """One line of the board."""
+    """A row of the overview."""
 
     name: str
     waiting: str = ""
@@ -56,7 +56,7 @@ class Row(NamedTuple):
 
 
 class Want(NamedTuple):
-    """One line of what needs a person; `orders` stand in the place of the link `act`."""
+    """An item that needs attention. Buttons in `orders` replace the link `act`."""
 
     what: str
     text: str
@@ -67,8 +67,8 @@ class Want(NamedTuple):
     orders: tuple[Ask, ...] = ()
 
 
-def page(look: Look) -> dict[str, Any]:
-    """What the template shows."""
+def page(look: PageContext) -> dict[str, Any]:
+    """Return the template's variables."""
     snapshot = look.now
     reasons = reasons_of(snapshot)
     queues = _shown(snapshot.status.queues)
@@ -82,19 +82,19 @@ def _shown(queues: Sequence[QueueView]) -> list[QueueView]:
     return sorted(busiest, key=lambda one: one.queue)
 
 
-def _urgent(look: Look) -> list[Want]:
-    """Causes of failures that can't wait."""
+def _urgent(look: PageContext) -> list[Want]:
+    """Return the urgent failure causes."""
     groups, href = look.now.failed.urgent, look.to.page("failures")
     found = [Want(f"{group.number} {group.cause.name} failed", f"{group.cause.kind}: {look.message(group)}",
-                  "Look", href, "fail",
-                  strips.marks(group.known.minutes, f"Failures of {group.cause.name} by the minute"),
-                  tuple(acts_of(look, group)))
+                  "View", href, "fail",
+                  charts.marks(group.known.minutes, f"Failures of {group.cause.name} by the minute"),
+                  tuple(buttons_of(look, group)))
              for group in groups[:WANTS_MAX]]
     more = len(groups) - len(found)
     return [*found, Want(f"{more:,} more", f"reason{'s' * (more != 1)}", "See all", href, "fail")] if more else found
 
 
-def _wants(look: Look) -> list[Want]:
+def _wants(look: PageContext) -> list[Want]:
     waits = stuck_of(look.now)
     found = [_want(look, one) for one in most_telling(waits, WANTS_MAX)]
     more = len(waits) - len(found)
@@ -102,11 +102,11 @@ def _wants(look: Look) -> list[Want]:
     return [*found, rest] if more else found
 
 
-def _want(look: Look, one: Stuck) -> Want:
-    act = {"paused": "Resume", "stopped": "Start it", "limit": "Allow more"}.get(one.kind, "Look")
+def _want(look: PageContext, one: Stuck) -> Want:
+    act = {"paused": "Resume", "stopped": "Start it", "limit": "Allow more"}.get(one.kind, "View")
     href = look.to.flow(one.about) if one.kind == "step" else (
         look.to.page("work", key=one.about) if one.about else look.to.queue(one.queue))
-    return Want(one.what, one.text, act if look.may(Role.OPERATE) else "Look", href)
+    return Want(one.what, one.text, act if look.may(Role.OPERATE) else "View", href)
 
 
 def _rate(completed: Sequence[int]) -> str:
@@ -115,27 +115,27 @@ def _rate(completed: Sequence[int]) -> str:
 
 
 def _all(snapshot: Snapshot) -> Row:
-    """All queues as one."""
+    """Return the row of totals."""
     lines, status = list(snapshot.history.queues.values()), snapshot.status
     completed = [sum(column) for column in zip(*(line.completed for line in lines), strict=True)]
     failed = [sum(column) for column in zip(*(line.failed for line in lines), strict=True)]
     running = min(status.slots, sum(queue.running for queue in status.queues))
     return Row("All queues", waiting_told(*status.queues),
                running=f"{running:,} of {status.slots:,}", rate=_rate(completed), idle=not running, kind="all",
-               past=strips.bars(completed, failed, "Jobs that completed, by the minute; below them those that failed"))
+               past=charts.bars(completed, failed, "Jobs that completed, by the minute; below them those that failed"))
 
 
 def _longest(snapshot: Snapshot) -> Row:
-    """The longest wait of all queues."""
+    """Return the row with the longest wait in any queue."""
     first_ms = min(snapshot.first_ms.values(), default=None)
     lines = list(snapshot.history.queues.values())
     columns = zip(*(line.wait_s for line in lines), strict=True)
     most = [max((one for one in column if one is not None), default=None) for column in columns]
     return Row("Wait before start", oldest=snapshot.age(first_ms),
-               past=strips.waits(most, "The longest wait of each minute"), next="dotted: 1 min", kind="waits")
+               past=charts.waits(most, "The longest wait of each minute"), next="dotted: 1 min", kind="waits")
 
 
-def _row(look: Look, queue: QueueView, reason: Stuck | None) -> Row:
+def _row(look: PageContext, queue: QueueView, reason: Stuck | None) -> Row:
     snapshot = look.now
     line = snapshot.history.queue(queue.queue)
     minutes = None if reason else empties(snapshot, queue)
@@ -144,15 +144,15 @@ def _row(look: Look, queue: QueueView, reason: Stuck | None) -> Row:
     return Row(
         queue.queue, waiting_told(queue), snapshot.age(queue.waits.since_ms), queue.busy if queue.slots else "",
         _rate(line.completed),
-        strips.bars(line.completed, line.failed, f"{queue.queue}: completed by the minute, failed below"),
+        charts.bars(line.completed, line.failed, f"{queue.queue}: completed by the minute, failed below"),
         told or _coming(look, queue, due, fires),
-        strips.track(SOON_MINUTES, minutes, [*due, *(at for at, _ in fires)]),
+        charts.track(SOON_MINUTES, minutes, [*due, *(at for at, _ in fires)]),
         "held" if reason or queue.stopped else "grows" if queue.grows and not queue.closed else "",
         look.to.queue(queue.queue), idle=not queue.running)
 
 
-def _coming(look: Look, queue: QueueView, due: Sequence[float], fires: Sequence[tuple[float, str]]) -> str:
-    """In a few words what comes next in a queue."""
+def _coming(look: PageContext, queue: QueueView, due: Sequence[float], fires: Sequence[tuple[float, str]]) -> str:
+    """Summarise what happens next in a queue."""
     if queue.waits.keys:
         return queue.apart[-1]
     if fires and (not due or fires[0][0] <= due[0]):

@@ -1,33 +1,33 @@
-"""What broke at a minute, what changed just before, and the way back."""
+"""The Changes page: an anomaly, the changes that preceded it, and buttons to undo them."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import NotFound
-from callboard.core.notes.changes import DEPLOY, KEPT_MS, LEADER
+from callboard.core.kv.changes import DEPLOY, KEPT_MS, LEADER
+from callboard.core.monitoring.anomalies import Sort, anomaly_at, gravity, same_in
+from callboard.core.monitoring.change_ranking import BACK_MS, LIKELY, RankedChange, suspects
+from callboard.core.monitoring.change_text import was_of, words_of
+from callboard.core.monitoring.minutes import MINUTE_MS
+from callboard.core.monitoring.periods import HOUR, SCALES, finest_at
+from callboard.core.monitoring.rollups import joined
 from callboard.core.text.printable import span
-from callboard.core.watching.changewords import was_of, words_of
-from callboard.core.watching.minutes import MINUTE_MS
-from callboard.core.watching.periods import HOUR, SCALES, finest_at
-from callboard.core.watching.stretches import joined
-from callboard.core.watching.suspects import BACK_MS, LIKELY, Suspect, suspects
-from callboard.core.watching.troubles import Sort, gravity, same_in, trouble_at
-from callboard.web.against import SLOWER, Focus, last_steps
 from callboard.web.axis import changes_since, link_to, marks, minute_in, sign_of
+from callboard.web.charts import number
+from callboard.web.comparison import SLOWER, Focus, last_steps
 from callboard.web.periods import period_of, scale_of
-from callboard.web.strips import number
-from callboard.web.wayback import way_back
+from callboard.web.undo import undo_button
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.notes.changes import Changed
-    from callboard.core.watching.periods import Period, Scale
-    from callboard.core.watching.stretches import Stretch
-    from callboard.core.watching.troubles import Trouble
-    from callboard.web.look import Look
-    from callboard.web.orders import Ask
+    from callboard.core.kv.changes import Changed
+    from callboard.core.monitoring.anomalies import Anomaly
+    from callboard.core.monitoring.periods import Period, Scale
+    from callboard.core.monitoring.rollups import Rollup
+    from callboard.web.commands import Ask
+    from callboard.web.page_context import PageContext
 
 SUSPECTS_MAX: Final = 6
 LISTED_MAX: Final = 50
@@ -40,7 +40,7 @@ _BEGAN: Final = {Sort.FAILS: "{} began to fail", Sort.SLOWS: "{} became slow", S
 
 
 class Line(NamedTuple):
-    """A change in a list; `words`: as `Words.parts`."""
+    """A listed change. `words` is its `ChangeText.parts`."""
 
     letter: str
     kind: str
@@ -53,19 +53,23 @@ class Line(NamedTuple):
 
 
 class Then(NamedTuple):
-    """What the page is about.
+    """The moment that the page examines.
 
     Attributes:
-        minute: when the trouble began, else the one that was asked for; None: neither.
-        period: the finest one that tells of it.
+        minute: The start of the anomaly, else the requested minute, else None.
+        period: The finest-grained period that shows it.
     """
 
     minute: int | None
-    trouble: Trouble | None
+    trouble: Anomaly | None
     period: Period
 
-    def during(self) -> tuple[Stretch, Stretch, int, int]:
-        """The steps of the trouble, or the minute's, or all: as one, the same of the time before, first and last."""
+    def during(self) -> tuple[Rollup, Rollup, int, int]:
+        """Sum the steps of the anomaly, else of the minute, else of the whole period.
+
+        Returns:
+            The sum, the same sum for the baseline period, and the indexes of the first and last step.
+        """
         period, one = self.period, self.trouble
         minutes = (one.first, one.last) if one else (period.first, period.last) if self.minute is None else (
             self.minute, self.minute)
@@ -73,8 +77,8 @@ class Then(NamedTuple):
         return joined(period.steps[first:last + 1]), joined(period.before[first:last + 1]), first, last
 
 
-def page(look: Look) -> dict[str, Any]:
-    """What the template shows. Raises InvalidArgument and NotFound for a wrong minute."""
+def page(look: PageContext) -> dict[str, Any]:
+    """Return the template's variables. Raises InvalidArgument or NotFound for a bad minute."""
     now_ms, asked = look.now.now_ms, _asked(look)
     kept = _kept(now_ms // MINUTE_MS, asked)
     shown = _around(look, scale_of(look) if scale_of(look) in kept else kept[0], asked)
@@ -85,7 +89,7 @@ def page(look: Look) -> dict[str, Any]:
     before = _before(then, read.changes)
     cause = before[0].change if before and before[0].weight >= LIKELY else None
     listed = {id(one.change) for one in before}
-    rest = [Suspect(one) for one in reversed(read.changes)
+    rest = [RankedChange(one) for one in reversed(read.changes)
             if first_ms <= one.at_ms and (live or one.at_ms < last_ms) and id(one) not in listed]
     lines = _Lines(look, read.changes, then, cause)
     when = "" if then.minute is None else look.times.day(then.minute * MINUTE_MS, now_ms)
@@ -106,8 +110,8 @@ def page(look: Look) -> dict[str, Any]:
     }
 
 
-def _axis(look: Look, shown: Period, minute: int | None) -> dict[str, Any]:
-    """Where a minute is, in percent; and the times above the lines, but for one that its flag would cover."""
+def _axis(look: PageContext, shown: Period, minute: int | None) -> dict[str, Any]:
+    """Return a minute's position in percent and the axis labels, omitting any that its flag would cover."""
     minutes, form = shown.scale.steps * shown.scale.step_minutes, "%H:%M" if shown.scale is HOUR else "%a %H:%M"
     x = None if minute is None else max(0.0, min(100.0, (minute - shown.first) / minutes * 100))
     ticks = ["" if x is not None and -_FLAG_PERCENT < x - 100 * tick / TICKS < _FLAG_PERCENT + _TICK_PERCENT else
@@ -115,8 +119,8 @@ def _axis(look: Look, shown: Period, minute: int | None) -> dict[str, Any]:
     return {"x": None if x is None else number(x), "ticks": ticks}
 
 
-def _asked(look: Look) -> int | None:
-    """The minute in the address; one that is to come is the one that goes on."""
+def _asked(look: PageContext) -> int | None:
+    """Return the minute in the URL, capped at the current one."""
     if not look.query.get("at"):
         return None
     minute, now_ms = minute_in(look.query["at"]), look.now.now_ms
@@ -127,37 +131,37 @@ def _asked(look: Look) -> int | None:
 
 
 def _kept(now_minute: int, minute: int | None) -> list[Scale]:
-    """The scales in which the history still has a minute, the finest first."""
+    """Return the scales whose history still covers a minute, finest first."""
     finest = HOUR if minute is None else finest_at(minute, now_minute)
     return [one for one in SCALES.values() if one.step_minutes >= finest.step_minutes]
 
 
-def _around(look: Look, scale: Scale, minute: int | None) -> Period:
-    """The period that has a minute at the begin of its last quarter, or that ends now."""
+def _around(look: PageContext, scale: Scale, minute: int | None) -> Period:
+    """Return the period whose last quarter starts at a minute, or the one that ends now."""
     last = None if minute is None else (minute // scale.step_minutes + scale.steps // TICKS) * scale.step_minutes - 1
     return period_of(look, scale, None if last is None or last >= look.now.now_ms // MINUTE_MS - 1 else last)
 
 
-def _then(look: Look, shown: Period, asked: int | None) -> Then:
-    """A minute is looked at most closely. Where that shows nothing, what is shown may have an older trouble."""
+def _then(look: PageContext, shown: Period, asked: int | None) -> Then:
+    """Find the anomaly at a minute on the finest scale, or else an older one in the displayed period."""
     if asked is None:
-        # A short trouble is lost in long steps.
+        # Coarse steps hide short anomalies.
         periods = [period_of(look, one) for one in SCALES.values() if one.step_minutes <= shown.scale.step_minutes]
-        found = [(trouble, period) for period in periods if (trouble := trouble_at(period, None)) is not None]
+        found = [(trouble, period) for period in periods if (trouble := anomaly_at(period, None)) is not None]
         if not found:
             return Then(None, None, shown)
         gravest, its_period = max(found, key=lambda one: gravity(*one))
         return _closely(look, Then(gravest.first, gravest, its_period))
     period = _around(look, _kept(look.now.now_ms // MINUTE_MS, asked)[0], asked)
-    if (trouble := trouble_at(period, min(asked, period.last))) is not None:
+    if (trouble := anomaly_at(period, min(asked, period.last))) is not None:
         return Then(trouble.first, trouble, period)
-    if shown.scale is not period.scale and (trouble := trouble_at(shown, asked)) and trouble.first < period.first:
+    if shown.scale is not period.scale and (trouble := anomaly_at(shown, asked)) and trouble.first < period.first:
         return _closely(look, Then(trouble.first, trouble, shown))
     return Then(asked, None, period)
 
 
-def _closely(look: Look, found: Then) -> Then:
-    """The same trouble in finer steps, as far as those are kept and show it."""
+def _closely(look: PageContext, found: Then) -> Then:
+    """Locate the same anomaly on the finest retained scale that shows it."""
     for scale in reversed(_kept(look.now.now_ms // MINUTE_MS, found.minute)):
         coarse = found.period.scale.step_minutes
         if found.trouble is not None and scale.step_minutes < coarse:
@@ -167,7 +171,7 @@ def _closely(look: Look, found: Then) -> Then:
     return found
 
 
-def _before(then: Then, changes: Sequence[Changed]) -> list[Suspect]:
+def _before(then: Then, changes: Sequence[Changed]) -> list[RankedChange]:
     if then.minute is None:
         return []
     minutes = then.period.scale.step_minutes if then.trouble else 1
@@ -181,11 +185,11 @@ def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, change
         changed = f"{changes:,} change{'s' * (changes != 1)}" if changes else "No change is known"
         calm = "nothing began to go wrong" if scale is HOUR else (
             f"no trouble shows in steps of {span(scale.step_minutes * MINUTE_MS)}")
-        return f"{changed} in the last {scale.name}; {calm if known else 'no node has noted a minute of it'}."
+        return f"{changed} in the last {scale.name}; {calm if known else 'no node recorded statistics'}."
     if one is None:
         if then.minute >= now_minute:
             return f"{when} is not over yet."
-        return f"{at} {when}, nothing began to go wrong." if known else f"No node has noted how it was at {when}."
+        return f"{at} {when}, nothing began to go wrong." if known else f"No node recorded statistics for {when}."
     step = then.period.scale.step_minutes
     began = f"{at if step == 1 else f'Within {step} minutes from'} {when}, "
     began += _BEGAN[one.sort].format(one.name or one.queues[0])
@@ -199,7 +203,7 @@ def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, change
 
 
 def _apart(change: Changed, minute: int) -> str:
-    """How long before a minute a change came; empty: it did not."""
+    """Format the time from a change to a later minute. Return "" if the change was not earlier."""
     minutes = minute - change.at_ms // MINUTE_MS
     if minutes >= _MINUTES_SAID_MAX:
         return span(minutes * MINUTE_MS)
@@ -207,10 +211,10 @@ def _apart(change: Changed, minute: int) -> str:
 
 
 def _under(then: Then) -> str:
-    """The numbers of the time that the sentence is about."""
+    """Return the subheading, with figures for the time that the headline describes."""
     focus, (now, before, first, last) = Focus(then.period, then.trouble), then.during()
     if not now.minutes:
-        return "Nodes note each minute when it is over."
+        return "Nodes record each minute after it ends."
     runs, took_before_s = focus.runs(now), focus.runs(before).p95_s
     said = f"{runs.ended:,} run{'s' * (runs.ended != 1)} ended"
     if runs.raised:
@@ -229,15 +233,15 @@ def _under(then: Then) -> str:
 
 
 class _Lines:
-    """Makes lines of changes."""
+    """A builder of rows for changes."""
 
-    def __init__(self, look: Look, changes: Sequence[Changed], then: Then, cause: Changed | None) -> None:
-        self._look = look
+    def __init__(self, look: PageContext, changes: Sequence[Changed], then: Then, cause: Changed | None) -> None:
+        self._context = look
         self._newest = {one.subject: one for one in changes}
         self._trouble = then.trouble
         self._cause = cause
 
-    def suspect(self, found: Suspect) -> Line:
+    def suspect(self, found: RankedChange) -> Line:
         line = self.line(found)
         if self._trouble is None or found.change is not self._cause:
             return line
@@ -245,10 +249,10 @@ class _Lines:
         note = "; ".join(filter(None, (line.note, f"{apart} before it began" if apart else "just when it began")))
         return line._replace(kind="cause", note=f"{note}. {found.sign}".strip())
 
-    def line(self, found: Suspect) -> Line:
-        look, one = self._look, found.change
+    def line(self, found: RankedChange) -> Line:
+        look, one = self._context, found.change
         when = look.times.day(one.at_ms, look.now.now_ms)
         was = was_of(one, lambda ms: look.times.day(ms, look.now.now_ms))
         note = was if one is self._cause else ". ".join(filter(None, (was, found.sign)))
         return Line(*sign_of(one), when, link_to(look, one.at_ms // MINUTE_MS), words_of(one).parts, note,
-                    way_back(look, one) if self._newest[one.subject] is one else None, f"{one.about}, {when}")
+                    undo_button(look, one) if self._newest[one.subject] is one else None, f"{one.about}, {when}")

@@ -1,11 +1,11 @@
-"""The page of failures: why jobs failed, how often, and what one more try says."""
+"""The Failures page: causes, counts and the outcomes of trial retries."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.web import strips
-from callboard.web.orders import ORDERS, Ask
+from callboard.web import charts
+from callboard.web.commands import ORDERS, Ask
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from markupsafe import Markup
 
     from callboard.web.failed import Group
-    from callboard.web.look import Look
+    from callboard.web.page_context import PageContext
 
 ROWS_MAX: Final = 100
 
@@ -35,46 +35,46 @@ class Row(NamedTuple):
     undo_href: str
 
 
-def page(look: Look) -> dict[str, Any]:
-    """What the template shows."""
+def page(look: PageContext) -> dict[str, Any]:
+    """Return the template's variables."""
     snapshot = look.now
     groups, number, seen, whole, rare, parents = snapshot.failed
     failed = snapshot.status.jobs.failed_jobs
     reasons = f"{number:,}{' or more' * (rare > 0 or not whole)} reason{'s' * (number != 1 or rare > 0 or not whole)}"
     own = max(1, failed - parents)
-    sentence = f"{own:,} job{'s' * (own != 1)} failed for good, for {reasons}." if failed > 0 else (
-        "No job is on the failed list.")
+    sentence = f"{own:,} job{'s' * (own != 1)} failed permanently, for {reasons}." if failed > 0 else (
+        "There are no failed jobs.")
     under = _most(look, groups) if whole else (
         f"They are being counted: {seen:,} so far." if seen < failed else "They are being counted again.")
     return {"sentence": sentence, "under": under, "rows": [_row(look, group) for group in groups[:ROWS_MAX]],
             "more": number - ROWS_MAX, "rare": rare, "parents": parents}
 
 
-def _most(look: Look, groups: Sequence[Group]) -> str:
+def _most(look: PageContext, groups: Sequence[Group]) -> str:
     if not groups:
-        return "A job gets there when its attempts are used up."
+        return "A job is listed here when its attempts are used up."
     first = groups[0]
     return f"{first.number} of them {_when(look, first)}, with {first.cause.kind}."
 
 
-def _when(look: Look, group: Group) -> str:
+def _when(look: PageContext, group: Group) -> str:
     newest, oldest = group.known.newest.finished_ms, group.known.oldest_ms
     start, end = look.times.day(oldest, look.now.now_ms), look.times.day(newest, look.now.now_ms)
     return f"at {end}" if start == end else f"between {start} and {end}"
 
 
-def _row(look: Look, group: Group) -> Row:
+def _row(look: PageContext, group: Group) -> Row:
     said, tone = {"works": ("One was tried: it works.", "good"), "failed": ("One was tried: it failed again.", ""),
                   "waits": ("One is being tried.", "")}.get(group.tried, ("", ""))
     place = group.cause.place if group.cause.in_code else ""
     return Row(
         group.cause.kind, look.message(group), group.cause.name, place, _when(look, group), group.number,
-        strips.marks(group.known.minutes, f"{group.number} failed"), said, tone, tuple(acts_of(look, group)),
+        charts.marks(group.known.minutes, f"{group.number} failed"), said, tone, tuple(buttons_of(look, group)),
         look.to.job(group.known.newest.id), look.to.flow(group.remedy.undo) if group.remedy.undo else "")
 
 
-def acts_of(look: Look, group: Group) -> list[Ask]:
-    """Retry one; when that went well, the others."""
+def buttons_of(look: PageContext, group: Group) -> list[Ask]:
+    """Return the button to retry one job or, once that has succeeded, the rest."""
     if group.tried == "waits" or group.remedy.compensated or not look.may(ORDERS["retry-one"].role):
         return []
     name = "retry-cause" if group.tried == "works" else "retry-one"

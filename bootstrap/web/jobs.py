@@ -1,4 +1,4 @@
-"""Jobs by state, and those that match what was typed."""
+"""The Jobs page: jobs by state, and search results."""
 
 from __future__ import annotations
 
@@ -6,31 +6,31 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.checks import NAME_MAX
 from callboard.core.errors import NotFound
-from callboard.core.leading.shelves import shelved
+from callboard.core.leader.unroutable import shelved
+from callboard.core.monitoring.asleep import is_asleep
+from callboard.core.monitoring.causes import error_of
 from callboard.core.records import JobState
-from callboard.core.storing.lines import FOR_GATE
+from callboard.core.storage.wait_lists import FOR_GATE
 from callboard.core.text.printable import span
-from callboard.core.watching.asleep import is_asleep
-from callboard.core.watching.causes import error_of
-from callboard.flowviews import is_flow
-from callboard.jobviews import STATES
-from callboard.web import leads
+from callboard.reads.jobs import STATES
+from callboard.reads.workflows import is_flow
+from callboard.web import search_links
+from callboard.web.commands import ORDERS, Ask
 from callboard.web.export import KINDS
-from callboard.web.found import LOOKED_AT_MAX, SHOWN_MAX, find
+from callboard.web.job_detail import job_of
 from callboard.web.matching import Query
-from callboard.web.onejob import job_of
-from callboard.web.orders import ORDERS, Ask
+from callboard.web.search import LOOKED_AT_MAX, SHOWN_MAX, find
 from callboard.web.waits import until
 
 if TYPE_CHECKING:
     from callboard.core.records import JobRecord
     from callboard.status import QueueView
-    from callboard.web.found import Found
-    from callboard.web.jobtexts import Line
-    from callboard.web.look import Look
+    from callboard.web.job_texts import Line
+    from callboard.web.page_context import PageContext
+    from callboard.web.search import Found
 
 SEARCH_EVERY_S: Final = 10.0
-"""A page that looks through thousands of jobs is fetched again more rarely."""
+"""The refresh interval of pages that scan thousands of jobs."""
 _ORDERS: Final = {"failed": ("retry", "forget"), "waiting": ("cancel",), "delayed": ("cancel",), "ready": ("cancel",),
                   "running": ("cancel",)}
 _TITLES: Final = {"waiting": ("Waits for", "Since"), "failed": ("Last error", "Failed"), "delayed": ("Why", "Due"),
@@ -40,7 +40,7 @@ _STATES: Final = ("waiting", "delayed", "ready", "running", "failed", "completed
 
 
 class State(NamedTuple):
-    """A state, and how many jobs are in it."""
+    """A state and its job count."""
 
     name: str
     jobs: str
@@ -59,11 +59,11 @@ class Row(NamedTuple):
 
 
 class ElsewhereError(Exception):
-    """Raised by a page that another one answers better; its text is that page's address."""
+    """A redirect to a more suitable page. The message is its URL."""
 
 
-def page(look: Look) -> dict[str, Any]:
-    """What the template shows. Raises ElsewhereError for a job's id."""
+def page(look: PageContext) -> dict[str, Any]:
+    """Return the template's variables. Raises ElsewhereError if the query is a job id."""
     text = look.query.get("q", "").strip() or "state:failed"
     query, after = Query.of(text), look.query.get("after", "")
     if not query.state and len(text) <= NAME_MAX and text.split() == [text] and job_of(look, text) is not None:
@@ -73,52 +73,53 @@ def page(look: Look) -> dict[str, Any]:
     skip = int(said) if (said := look.query.get("skip", "")[:9]).isdecimal() else 0
     found = find(look, text, LOOKED_AT_MAX if query.searches else SHOWN_MAX, after, skip=skip)
     number = len(found.targets) if query.searches else _count(look, query)
-    named = [] if after or skip else leads.named(look, query)
+    named = [] if after or skip else search_links.named(look, query)
     return {
         "query": text, "state": query.state, "states": _states(look), "named": named,
         "sentence": _sentence(found, query, number, later=bool(after) and query.searches),
         "under": _under(found, query, number, skip), "acts": [] if after or skip else _acts(look, query, number, found),
         "titles": _TITLES.get(query.state, ("State", "When")),
         "rows": [_row(look, job, query.state) for job in found.shown],
-        "onward": _onward(look, query, found, skip), "hints": leads.narrower(look, query, found.shown),
+        "onward": _onward(look, query, found, skip), "hints": search_links.narrower(look, query, found.shown),
         "files": [(kind.upper(), look.to.page(f"jobs.{kind}", q=text)) for kind in KINDS],
-        "wider": [] if found.shown else leads.wider(look, query),
+        "wider": [] if found.shown else search_links.wider(look, query),
         "first": look.to.page("jobs", q=text) if after or skip else "",
         **({"every": SEARCH_EVERY_S} if query.searches else {}),
     }
 
 
-def _onward(look: Look, query: Query, found: Found, skip: int) -> leads.Lead | None:
-    """The way to the next that match of those that were looked at, else to those that were not."""
+def _onward(look: PageContext, query: Query, found: Found, skip: int) -> search_links.SearchLink | None:
+    """Return a link to more matches among the scanned jobs, or else one that continues the scan."""
     here = {"q": query.text, **({"after": after} if (after := look.query.get("after")) else {})}
     if query.searches and (left := len(found.targets) - skip - SHOWN_MAX) > 0:
-        return leads.Lead(f"The next {min(left, SHOWN_MAX)}", look.to.page("jobs", **here, skip=skip + SHOWN_MAX))
+        return search_links.SearchLink(f"The next {min(left, SHOWN_MAX)}",
+                                       look.to.page("jobs", **here, skip=skip + SHOWN_MAX))
     if not found.next:
         return None
-    return leads.Lead("Look further" if query.searches else "The next ones",
-                      look.to.page("jobs", q=query.text, after=found.next))
+    return search_links.SearchLink("Search further" if query.searches else "The next ones",
+                                   look.to.page("jobs", q=query.text, after=found.next))
 
 
-def _count(look: Look, query: Query) -> int:
+def _count(look: PageContext, query: Query) -> int:
     return sum(_in_state(queue, query.state) for queue in look.now.status.queues if query.queue in (None, queue.queue))
 
 
 def _in_state(queue: QueueView, state: str) -> int:
-    """How many jobs are; counters have those that wait for others or in line as delayed."""
+    """Count a queue's jobs in a state. The store counts jobs that wait for steps or limits as delayed."""
     if state == "waiting":
         return queue.waiting + queue.in_line
     number: int = queue.timed if state == "delayed" else getattr(queue, state)
     return number
 
 
-def _states(look: Look) -> list[State]:
+def _states(look: PageContext) -> list[State]:
     queues = look.now.status.queues
     return [State(name, f"{sum(_in_state(queue, name) for queue in queues):,}", look.to.page("jobs", q=f"state:{name}"))
             for name in _STATES]
 
 
 def _sentence(found: Found, query: Query, number: int, *, later: bool) -> str:
-    """`later`: other jobs were looked at on the pages before."""
+    """Return the headline. `later` is True if earlier pages scanned other jobs."""
     if number:
         so_far = " so far" * (query.searches and not (found.whole or found.tag_whole))
         return f"{number:,} {'further ' * later}job{'s' * (number != 1)} match{'es' * (number == 1)}{so_far}."
@@ -135,28 +136,31 @@ def _under(found: Found, query: Query, number: int, skip: int) -> str:
     shown = f" Numbers {skip + 1:,} to {skip + len(found.shown):,} are shown." if found.shown and (
         number > len(found.shown)) else ""
     if found.tag and found.whole:
-        return f"The tag {found.tag} was looked up, and all other jobs were looked at.{shown}"
+        return f"The tag {found.tag} was looked up, and all other jobs were searched.{shown}"
     if found.tag_whole:
-        return f"All jobs with the tag {found.tag} were looked up. Look further for jobs that are in no index.{shown}"
+        return f"All jobs with the tag {found.tag} were looked up. Search further for jobs that are in no index.{shown}"
     if found.whole:
-        return f"All {looked} looked at.{shown}"
-    return f"{looked} looked at; there are more{f' with the tag {found.tag}' if found.tag else ''}.{shown}"
+        return f"All {looked} searched.{shown}"
+    return f"{looked} searched; there are more{f' with the tag {found.tag}' if found.tag else ''}.{shown}"
 
 
-def _acts(look: Look, query: Query, number: int, found: Found) -> list[Ask]:
-    """About all that match: of a search, what it looked at; of the failed list the whole; else what one can look at."""
+def _acts(look: PageContext, query: Query, number: int, found: Found) -> list[Ask]:
+    """Return the bulk buttons.
+
+    They cover the jobs that a search scanned, all failed jobs, or else as many as one scan reaches.
+    """
     names = [name for name in _ORDERS.get(query.state, ()) if look.may(ORDERS[name].role)]
     fields = {"q": query.text, "jobs": str(number)}
     if query.terms:
         fields["looked"] = str(found.looked_at)
     elif query.state != "failed":
         fields["jobs"] = str(min(number, LOOKED_AT_MAX))
-    elif found.shown:  # what fails while he reads the question is not meant
+    elif found.shown:  # exclude jobs that fail while the user reads the confirmation
         fields["until"] = str(found.shown[0].finished_ms or 0)
     return [ORDERS[name].ask(fields) for name in names] if number > 0 else []
 
 
-def _row(look: Look, job: JobRecord, state: str) -> Row:
+def _row(look: PageContext, job: JobRecord, state: str) -> Row:
     note, when = _said(look, job)
     if not state:
         note = ": ".join(filter(None, (job.state.name.lower(), note)))
@@ -165,8 +169,8 @@ def _row(look: Look, job: JobRecord, state: str) -> Row:
     return Row(look.line(job), href, job.queue, note, f"{job.attempts:,}{most}", when)
 
 
-def _said(look: Look, job: JobRecord) -> tuple[str, str]:
-    """What a line says of a job, and when."""
+def _said(look: PageContext, job: JobRecord) -> tuple[str, str]:
+    """Return the remark and the time for a job's row."""
     now_ms, day = look.now.now_ms, look.times.day
     error = error_of(job).kind
     if is_asleep(job):
@@ -174,7 +178,7 @@ def _said(look: Look, job: JobRecord) -> tuple[str, str]:
         return "sleeps, or awaits an event or a job", slept if job.state is JobState.WAITING else until(look, job)
     if job.state is JobState.WAITING:
         gated = job.line.startswith(FOR_GATE)
-        what = "its steps" if is_flow(job) else "room, or its turn" if gated else "other steps"
+        what = "its steps" if is_flow(job) else "a limit, or its turn" if gated else "other steps"
         return what, span(max(0, now_ms - job.pushed_ms))
     if job.state is JobState.DELAYED:
         if shelved(job.line):

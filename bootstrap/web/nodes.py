@@ -1,4 +1,4 @@
-"""The nodes: who leads, how busy each was, and the long jobs that run there."""
+"""The Nodes page: the leader, each node's load, and its long-running jobs."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import QueueError
-from callboard.core.notes.versions import versions_of
+from callboard.core.kv.versions import versions_of
+from callboard.core.monitoring.forecast import ends_ms
 from callboard.core.text.printable import span
-from callboard.core.watching.forecast import ends_ms
-from callboard.web import strips
-from callboard.web.coming import MINUTE_MS, SOON_MINUTES
+from callboard.web import charts
+from callboard.web.commands import ORDERS, Ask
 from callboard.web.failed import PAST_MINUTES
-from callboard.web.orders import ORDERS, Ask
+from callboard.web.upcoming import MINUTE_MS, SOON_MINUTES
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 
     from callboard.core.records import JobRecord
     from callboard.status import NodeView, RunningView
-    from callboard.web.jobtexts import Line
-    from callboard.web.look import Look
+    from callboard.web.job_texts import Line
+    from callboard.web.page_context import PageContext
 
 LONG_S: Final = 10.0
-"""Jobs that run longer have a line of their own."""
+"""Jobs that run longer get their own row."""
 JOBS_MAX: Final = 10
 NODES_MAX: Final = 200
 _LOSSES: Final = 50
@@ -43,7 +43,7 @@ class Run(NamedTuple):
 
 
 class Row(NamedTuple):
-    """A node, or one that was there within the hour."""
+    """A live node, or one seen in the last hour."""
 
     name: str
     tag: str
@@ -55,8 +55,8 @@ class Row(NamedTuple):
     gone: bool = False
 
 
-def page(look: Look) -> dict[str, Any]:
-    """What the template shows."""
+def page(look: PageContext) -> dict[str, Any]:
+    """Return the template's variables."""
     snapshot = look.now
     status = snapshot.status
     long = [job for job in status.running if (job.seconds or 0.0) >= LONG_S]
@@ -79,19 +79,19 @@ def page(look: Look) -> dict[str, Any]:
             "rows": sorted(rows, key=lambda row: row.name)}
 
 
-def _records(look: Look, job_ids: Sequence[str]) -> dict[str, JobRecord]:
+def _records(look: PageContext, job_ids: Sequence[str]) -> dict[str, JobRecord]:
     return {record.id: record for record in look.client.store.records(job_ids)} if job_ids else {}
 
 
-def _versions(look: Look) -> dict[str, str]:
-    """Of their apps, by the nodes' names."""
+def _versions(look: PageContext) -> dict[str, str]:
+    """Return the application versions by node name."""
     store = look.client.store
     found = versions_of(store, [view.info.boot_id for view in store.sessions()])
     return {one.node: one.version for one in found.values()}
 
 
-def _losses(look: Look) -> dict[str, str]:
-    """Nodes that died within the hour, as other nodes tell."""
+def _losses(look: PageContext) -> dict[str, str]:
+    """Return the nodes lost in the last hour, according to other nodes' events."""
     since_ms = look.now.now_ms - PAST_MINUTES * MINUTE_MS
     found: dict[str, str] = {}
     try:
@@ -101,12 +101,12 @@ def _losses(look: Look) -> dict[str, str]:
             if at_ms >= since_ms:
                 back = f"{jobs:,} job{'s' * (jobs != 1)} went back"
                 found[str(event["of_node"])] = f"lost at {look.times.at(at_ms)}; {back}"
-    except QueueError:  # nobody is there to tell
+    except QueueError:  # no node can be reached
         return {}
     return found
 
 
-def _row(look: Look, node: NodeView, jobs: Sequence[RunningView], records: Mapping[str, JobRecord],
+def _row(look: PageContext, node: NodeView, jobs: Sequence[RunningView], records: Mapping[str, JobRecord],
          apps: Mapping[str, str]) -> Row:
     snapshot = look.now
     held = min(node.slots, sum(pool.held for pool in node.pools))
@@ -127,16 +127,16 @@ def _row(look: Look, node: NodeView, jobs: Sequence[RunningView], records: Mappi
         tuple(_run(look, job, records[job.id]) for job in jobs[:JOBS_MAX] if job.id in records))
 
 
-def _area(look: Look, node: str, slots: int) -> Markup:
+def _area(look: PageContext, node: str, slots: int) -> Markup:
     busy = look.now.history.nodes.get(node) or [0.0] * PAST_MINUTES
-    return strips.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")
+    return charts.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")
 
 
-def _gone(look: Look, name: str, lost: Mapping[str, str]) -> Row:
+def _gone(look: PageContext, name: str, lost: Mapping[str, str]) -> Row:
     return Row(name, "", lost.get(name, "has ended"), "", _area(look, name, 1), gone=True)
 
 
-def _run(look: Look, job: RunningView, record: JobRecord) -> Run:
+def _run(look: PageContext, job: RunningView, record: JobRecord) -> Run:
     now_ms, seconds = look.now.now_ms, job.seconds or 0.0
     ends = ends_ms(round(now_ms - seconds * 1_000), now_ms, job.fraction)
     start = max(0.0, 100 - seconds / 60 / PAST_MINUTES * 100)
@@ -144,6 +144,6 @@ def _run(look: Look, job: RunningView, record: JobRecord) -> Run:
     ahead = 0.0 if ends is None else min(100.0, (ends - now_ms) / MINUTE_MS / SOON_MINUTES * 100)
     return Run(
         look.line(record), look.to.job(job.id), span(seconds * 1_000),
-        strips.lane([strips.Stretch(start, 100, "runs")]),
+        charts.lane([charts.Stretch(start, 100, "runs")]),
         said if ends is None else look.times.day(ends, now_ms),
-        strips.lane([strips.Stretch(0, ahead, "hope")] if ends is not None else []))
+        charts.lane([charts.Stretch(0, ahead, "hope")] if ends is not None else []))

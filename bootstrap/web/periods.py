@@ -1,4 +1,4 @@
-"""The hour, day or week that a page shows: read once for all who look."""
+"""The hour, day or week of statistics that a page shows, read once for all viewers."""
 
 from __future__ import annotations
 
@@ -6,26 +6,26 @@ import threading
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
 
-from callboard.core.watching.periods import HOUR, SCALES
+from callboard.core.monitoring.periods import HOUR, SCALES
 from callboard.reads.periods import Periods
 
 if TYPE_CHECKING:
-    from callboard.core.watching.periods import Period, Scale
-    from callboard.web.look import Look
+    from callboard.core.monitoring.periods import Period, Scale
+    from callboard.web.page_context import PageContext
     from callboard.web.snapshot import Kept
 
 _LOCK: Final = threading.Lock()
 _READERS: Final[WeakKeyDictionary[Kept, Periods]] = WeakKeyDictionary()
-"""One for each board of this process."""
+"""One reader per dashboard in this process."""
 
 
-def scale_of(look: Look) -> Scale:
-    """What `span` in the address says: hour, day or week. Anything else is the hour."""
+def scale_of(look: PageContext) -> Scale:
+    """Return the scale that the URL's `span` names: day, week, or otherwise hour."""
     return SCALES.get(look.query.get("span", ""), HOUR)
 
 
-def period_of(look: Look, scale: Scale | None = None, last: int | None = None) -> Period:
-    """Of this scale, or the address's; until this minute, or the last one that is over. Raises StoreUnavailable."""
+def period_of(look: PageContext, scale: Scale | None = None, last: int | None = None) -> Period:
+    """Read a period, by default at the URL's scale and up to the last complete minute. Raises StoreUnavailable."""
     chosen = scale or scale_of(look)
     with _LOCK:
         reader = _READERS.setdefault(look.kept, Periods())

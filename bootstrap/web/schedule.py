@@ -1,4 +1,4 @@
-"""Cron entries: when each fires next, and how its last run went."""
+"""The Schedule page: each cron entry's next run and last outcome."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.scheduling.cron import next_after, parse, zone
-from callboard.core.scheduling.cronwords import in_words
+from callboard.core.scheduling.cron_description import in_words
 from callboard.core.scheduling.schedule import tick_job_id
 from callboard.core.text.printable import span
-from callboard.web import strips
-from callboard.web.coming import MINUTE_MS, next_tick_ms, title_of
-from callboard.web.orders import ORDERS, Ask
+from callboard.web import charts
+from callboard.web.commands import ORDERS, Ask
+from callboard.web.upcoming import MINUTE_MS, next_tick_ms, title_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -19,19 +19,20 @@ if TYPE_CHECKING:
     from markupsafe import Markup
 
     from callboard.core.records import JobRecord, ScheduleRow
-    from callboard.web.look import Look
+    from callboard.web.page_context import PageContext
 
 DAY_MINUTES: Final = 1_440
 ROWS_MAX: Final = 500
 TICKS_MAX: Final = 100
-"""What fires more often than this in a day is drawn as a line."""
+"""An entry with more runs per day is drawn as a solid line."""
 
 
 class Row(NamedTuple):
     """A cron entry.
 
     Attributes:
-        yours, there: its next run by the clock of who looks, and by its own where that differs.
+        yours: Its next run in the user's time zone.
+        there: The same in the entry's zone if that differs, else the time remaining.
     """
 
     name: str
@@ -45,8 +46,8 @@ class Row(NamedTuple):
     acts: tuple[Ask, ...]
 
 
-def page(look: Look) -> dict[str, Any]:
-    """What the template shows."""
+def page(look: PageContext) -> dict[str, Any]:
+    """Return the template's variables."""
     now_ms = look.now.now_ms
     entries = look.now.schedules
     nexts = {row.name: next_tick_ms(row, now_ms) for row in entries}
@@ -63,12 +64,12 @@ def page(look: Look) -> dict[str, Any]:
             "rows": [_row(look, row, nexts[row.name], records) for row in rows]}
 
 
-def _last_runs(look: Look, rows: list[ScheduleRow]) -> dict[str, JobRecord]:
+def _last_runs(look: PageContext, rows: list[ScheduleRow]) -> dict[str, JobRecord]:
     ids = [tick_job_id(row.name, row.fired_ms) for row in rows if row.fired_ms is not None]
     return {record.id: record for record in look.client.store.records(ids)} if ids else {}
 
 
-def _row(look: Look, row: ScheduleRow, next_ms: int | None, records: Mapping[str, JobRecord]) -> Row:
+def _row(look: PageContext, row: ScheduleRow, next_ms: int | None, records: Mapping[str, JobRecord]) -> Row:
     now_ms = look.now.now_ms
     last = "has not run yet"
     if row.fired_ms is not None:
@@ -88,8 +89,8 @@ def _row(look: Look, row: ScheduleRow, next_ms: int | None, records: Mapping[str
         tuple(ORDERS[name].ask({"entry": row.name}) for name in names))
 
 
-def _day(look: Look, row: ScheduleRow, next_ms: int | None) -> Markup | str:
-    """Its runs of the next 24 hours."""
+def _day(look: PageContext, row: ScheduleRow, next_ms: int | None) -> Markup | str:
+    """Draw an entry's runs in the next 24 hours."""
     now_ms = look.now.now_ms
     if next_ms is None:
         return ""
@@ -102,5 +103,5 @@ def _day(look: Look, row: ScheduleRow, next_ms: int | None) -> Markup | str:
         ticks.append((at_ms - now_ms) / MINUTE_MS)
         at_ms = next_after(cron, at_ms)
     if len(ticks) > TICKS_MAX:
-        return strips.track(DAY_MINUTES, DAY_MINUTES, [], "day")
-    return strips.track(DAY_MINUTES, None, ticks, "day")
+        return charts.track(DAY_MINUTES, DAY_MINUTES, [], "day")
+    return charts.track(DAY_MINUTES, None, ticks, "day")

@@ -1,4 +1,4 @@
-"""The pages served by callboard itself: where, for whom, and under which rules."""
+"""The dashboard as served by callboard itself: address, authentication and trusted proxies."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from callboard.client import Client
-from callboard.control.orders import this_user
-from callboard.core.cluster.commandcheck import BY_MAX
+from callboard.control.commands import this_user
+from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.errors import InvalidArgument, Unavailable
 from callboard.core.text.printable import printable
 from callboard.web.access import RefusedError, is_loopback, role_of
 from callboard.web.application import PAGES, Site
-from callboard.web.arrival import Arrival, path_of
-from callboard.web.door import Door
+from callboard.web.authentication import Authenticator
 from callboard.web.installation import installation_of
-from callboard.web.people import People
 from callboard.web.proxies import Proxies
+from callboard.web.request_origin import RequestOrigin, path_of
 from callboard.web.server import WebServer, address_of
 from callboard.web.signin import Passwords
+from callboard.web.users import Users
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -35,23 +35,23 @@ if TYPE_CHECKING:
 
 DEFAULT_ADDRESS: Final = "127.0.0.1:8400"
 LOOPBACK: Final = ("127.0.0.1", "::1")
-"""Where the proxy is that names people, unless somebody says otherwise."""
+"""The default addresses of an authenticating proxy."""
 
 
 def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
-    """A cluster's pages by the settings, and the address that they are to be served on.
+    """Build the dashboard from the settings, and return it with its listen address.
 
     Raises:
-        InvalidArgument: Raised when others could reach them and nobody would ask who they are, or a setting is wrong.
+        InvalidArgument: Other machines could reach it without authentication, or a setting is invalid.
     """
     address = config.get("web_address") or DEFAULT_ADDRESS
     host, _ = address_of(address)
     users, header = config.get("web_users"), config.get("web_user_header")
     if not users and not header and not is_loopback(host):
-        raise InvalidArgument(f"{address} can be reached from other machines, and nobody would ask who comes: name the "
+        raise InvalidArgument(f"{address} can be reached from other machines, but has no authentication: name the "
                               "users who may sign in (--users FILE), or the header in which a proxy names them "
                               "(--user-header)")
-    people = People(Path(users)) if users else None
+    people = Users(Path(users)) if users else None
     passwords = None
     if people is not None and not header:
         passwords = Passwords(people, [key.strip() for key in config.cluster_key.split(",")])
@@ -62,11 +62,11 @@ def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
     application = Site(client, login, passwords, seeing=seeing, masks=_words(config, "web_masks"),
                        installation=installation).application(names)
     proxies = Proxies(_words(config, "web_proxies") or (LOOPBACK if header else ()))
-    return Door(application, proxies, path_of(config.get("web_path") or ""), PAGES), address
+    return Authenticator(application, proxies, path_of(config.get("web_path") or ""), PAGES), address
 
 
 def beside_node(config: Config) -> Callable[[Node], AbstractContextManager[None]]:
-    """What serves the pages from a node's process, as long as it lives. Raises as `site_of`."""
+    """Return a context manager factory that serves the dashboard in a node's process. Raises as `site_of`."""
     client = Client(config.store, config.cluster, cluster_key=config.cluster_key)
     app, address = site_of(config, client)
 
@@ -74,7 +74,7 @@ def beside_node(config: Config) -> Callable[[Node], AbstractContextManager[None]
     def serving(node: Node) -> Generator[None]:
         try:
             server = WebServer(app, address)
-        except Unavailable as error:  # another node of this machine may have it: this one still runs jobs
+        except Unavailable as error:  # another local node may have the port: this one still runs jobs
             node.log.emit("node", "node.web_failed", error=error.message)
             yield
             return
@@ -90,7 +90,7 @@ def beside_node(config: Config) -> Callable[[Node], AbstractContextManager[None]
 
 
 def _as_here(config: Config) -> Login:
-    """Who reaches this machine's loopback is taken for who started this."""
+    """Return a login that treats every loopback client as the user who started this process."""
     who = this_user(), _role(config)
     return lambda _: who
 
@@ -100,18 +100,18 @@ def _role(config: Config) -> str:
 
 
 def _words(config: Config, name: str) -> list[str]:
-    """A list's, also where people put commas between them."""
+    """Return a list setting's items, also splitting at commas."""
     return [word for text in config.get(name) or () for word in text.replace(",", " ").split()]
 
 
-def _by_proxy(config: Config, header: str, people: People | None) -> Login:
-    """A proxy names who comes. Only what comes from it is believed."""
+def _by_proxy(config: Config, header: str, people: Users | None) -> Login:
+    """Return a login that takes the user's name from a trusted proxy's header."""
 
     def login(request: Request) -> Who:
-        arrival = Arrival.of(request.scope)
+        arrival = RequestOrigin.of(request.scope)
         if not arrival.believed:
-            raise RefusedError(f"a proxy says who comes, and this request comes from {arrival.peer}, which is no proxy "
-                               "that was named (--proxy)")
+            raise RefusedError(f"a proxy authenticates users, and this request comes from {arrival.peer}, which is not "
+                               "a trusted proxy (--proxy)")
         names = {_read(value) for value in request.headers.getlist(header)} - {""}
         if len(names) != 1:
             raise RefusedError(f"the proxy sends no name in the header {header}" if not names else
@@ -129,7 +129,7 @@ def _by_proxy(config: Config, header: str, people: People | None) -> Login:
 
 
 def _read(value: str) -> str:
-    """A header's text: most proxies send UTF-8, which arrives as if it were Latin-1."""
+    """Decode a header value. Most proxies send UTF-8, which arrives decoded as Latin-1."""
     try:
         return value.encode("latin-1").decode().strip()
     except UnicodeDecodeError:

@@ -1,57 +1,57 @@
-"""One workflow: its steps, what each waits for, what they returned or failed of, and how to go on."""
+"""A workflow's page: steps, dependencies, results, errors and recovery buttons."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import InvalidArgument, NotFound
-from callboard.core.notes.sagas import undone_by
+from callboard.core.kv.sagas import undone_by
+from callboard.core.monitoring.asleep import is_asleep
+from callboard.core.monitoring.causes import error_of
 from callboard.core.records import JobState
 from callboard.core.text.printable import first_line, span
-from callboard.core.watching.asleep import is_asleep
-from callboard.core.watching.causes import error_of
-from callboard.core.workflows.flowplan import At
-from callboard.core.workflows.flows import Stage, plan_of, stages
-from callboard.flowviews import is_flow
-from callboard.jobviews import shown_result, view_of
+from callboard.core.workflows.plan import At
+from callboard.core.workflows.progress import Stage, plan_of, stages
+from callboard.reads.jobs import shown_result, view_of
 from callboard.reads.sleepers import sleepers_in, step_name_of
+from callboard.reads.workflows import is_flow
 from callboard.web import family, graph, waits
-from callboard.web.jobtexts import value_text
-from callboard.web.orders import ORDERS, Ask, step_label
+from callboard.web.commands import ORDERS, Ask, step_label
+from callboard.web.job_texts import value_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
+    from callboard.core.monitoring.sleepers import Sleeper
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
-    from callboard.core.watching.sleepers import Sleeper
-    from callboard.core.workflows.flowplan import FlowPlan, StepPlan
-    from callboard.web.jobtexts import Line
-    from callboard.web.look import Look
+    from callboard.core.workflows.plan import FlowPlan, StepPlan
+    from callboard.web.job_texts import Line
+    from callboard.web.page_context import PageContext
 
 STEPS_MAX: Final = 200
-"""Steps on the page; of more, those that are done are left out first."""
+"""The maximum steps shown. Completed steps are omitted first."""
 JOBS_MAX: Final = 50
-"""Jobs of one step on its page."""
+"""The number of a step's jobs per page."""
 NAMES_MAX: Final = 3
 SAID_MAX: Final = 300
 _STATES: Final = {Stage.DONE: "completed", Stage.FAILED: "failed", Stage.OPEN: "running", Stage.BEGINS: "waits",
                   Stage.WAITS: "waits", Stage.BLOCKED: "never"}
 _TELLING: Final = (At.FAILED, At.NEVER, At.STOPS, At.AGAIN, At.OPEN, At.WAITS, At.DONE)
-"""The job that says most of its step comes first."""
+"""Job states, starting with the most informative for a step."""
 _TOLD_FIRST: Final = (Stage.FAILED, Stage.OPEN, Stage.BEGINS, Stage.BLOCKED, Stage.WAITS, Stage.DONE)
 
 
 class Details(NamedTuple):
-    """What is read for one workflow.
+    """The data read for one workflow.
 
     Attributes:
-        root: its own job.
-        held: steps that can't begin as things are, and one that each waits for.
-        shown: steps in the list.
-        told: of each of them, the job that says most; without those that were pruned.
-        asleep: jobs that sleep or wait.
-        undone: those of the `told` jobs whose compensations have begun.
+        root: Its root job.
+        held: Blocked steps, each with one step that blocks it.
+        shown: The listed steps.
+        told: The most informative job of each listed step, unless it was pruned.
+        asleep: Jobs that sleep or wait.
+        undone: The `told` jobs whose compensations have begun.
     """
 
     root: JobRecord
@@ -77,8 +77,8 @@ class Row(NamedTuple):
     acts: tuple[Ask, ...]
 
 
-def page(look: Look) -> dict[str, Any]:
-    """What the template shows. Raises NotFound."""
+def page(look: PageContext) -> dict[str, Any]:
+    """Return the template's variables. Raises NotFound."""
     flow_id = look.query.get("id", "")
     found = look.reads.get(("flow", flow_id), lambda: _read(look.client.store, flow_id))
     if found is None:
@@ -95,8 +95,8 @@ def page(look: Look) -> dict[str, Any]:
     }
 
 
-def name_of(look: Look, root: JobRecord) -> str:
-    """What its program calls it."""
+def name_of(look: PageContext, root: JobRecord) -> str:
+    """Return the name that the application gave the workflow."""
     return str(view_of(look.shown(root)).arguments.get("name") or "workflow")[:SAID_MAX]
 
 
@@ -118,7 +118,7 @@ def _read(store: JobStore, flow_id: str) -> Details | None:
 
 
 def _held(plan: FlowPlan, found: Mapping[str, Stage]) -> dict[str, str]:
-    """Also those that wait for others besides: what goes on will not help them."""
+    """Return the steps blocked by a failure, including those that also wait for running steps."""
     held: dict[str, str] = {}
     for step in plan.steps:
         by = next((one for one in step.after if found[one] is Stage.FAILED or one in held), None)
@@ -127,8 +127,8 @@ def _held(plan: FlowPlan, found: Mapping[str, Stage]) -> dict[str, str]:
     return held
 
 
-def _asking(look: Look, found: Details) -> dict[str, Sleeper]:
-    """By the event's name, the first job that waits for it: they all get the same answer."""
+def _asking(look: PageContext, found: Details) -> dict[str, Sleeper]:
+    """Return the first job that waits for each event. All its waiters get the same answer."""
     asking: dict[str, Sleeper] = {}
     for one in found.asleep:
         for name in one.asks(look.now.now_ms):
@@ -136,8 +136,8 @@ def _asking(look: Look, found: Details) -> dict[str, Sleeper]:
     return asking
 
 
-def _sleeper(look: Look, found: Details, step: StepPlan) -> Sleeper | None:
-    """Of a step; one that waits for an event, if there is one."""
+def _sleeper(look: PageContext, found: Details, step: StepPlan) -> Sleeper | None:
+    """Return a sleeping job of the step, preferring one that waits for an event."""
     return min((one for one in found.asleep if step_name_of(one.job.id) == step.name),
                key=lambda one: not one.asks(look.now.now_ms), default=None)
 
@@ -150,7 +150,7 @@ def _telling(step: StepPlan) -> int:
 
 
 def _listed(names: Sequence[str]) -> str:
-    """Names as in a sentence, a few of many."""
+    """Join names for a sentence, abbreviating a long list."""
     more = len(names) - NAMES_MAX
     shown = [*names[:NAMES_MAX], *([f"{more:,} more"] if more > 0 else [])]
     return " and ".join([", ".join(shown[:-1]), shown[-1]] if len(shown) > 1 else shown)
@@ -164,7 +164,7 @@ def _in(found: Details, *which: Stage) -> list[str]:
     return [name for name, stage in found.stages.items() if stage in which]
 
 
-def _sentence(look: Look, found: Details) -> str:
+def _sentence(look: PageContext, found: Details) -> str:
     name, state = name_of(look, found.root), found.root.state
     if state in {JobState.COMPLETED, JobState.CANCELLED}:
         return f"{name} {'is done' if state is JobState.COMPLETED else 'was cancelled'}."
@@ -179,7 +179,7 @@ def _sentence(look: Look, found: Details) -> str:
     return f"{name}: the next step begins within a second."
 
 
-def _under(look: Look, found: Details) -> str:
+def _under(look: PageContext, found: Details) -> str:
     done, going, steps = len(_in(found, Stage.DONE)), len(_in(found, Stage.OPEN)), len(found.stages)
     end_ms = found.root.finished_ms or look.now.now_ms
     under_way = f", {going:,} {'is' if going == 1 else 'are'} under way" if going else ""
@@ -188,11 +188,11 @@ def _under(look: Look, found: Details) -> str:
             f"{'in all' if found.root.finished_ms else 'ago'}.")
 
 
-# Orders
+# Buttons
 
 
-def _acts(look: Look, found: Details) -> list[Ask]:
-    """Go on from what failed; cancel the rest."""
+def _acts(look: PageContext, found: Details) -> list[Ask]:
+    """Return the buttons that retry failed steps and cancel the rest."""
     if _failed_with_parent(look, found):
         return family.retry_buttons(look, found.root)
     failed = [step.name for step in found.plan.steps if _to_retry(found, step)]
@@ -201,22 +201,22 @@ def _acts(look: Look, found: Details) -> list[Ask]:
     return [ORDERS[name].ask(fields) for name in names if look.may(ORDERS[name].role)]
 
 
-def _failed_with_parent(look: Look, found: Details) -> bool:
+def _failed_with_parent(look: PageContext, found: Details) -> bool:
     return family.remedy_for(look, found.root).retry.id != found.root.id
 
 
 def _to_retry(found: Details, step: StepPlan) -> bool:
-    """Nothing waits for a step that is done without some of its jobs, as it may."""
+    """Return True if the step needs a retry. One that finished with tolerated failures blocks nothing."""
     compensated = step.name in found.told and found.told[step.name].id in found.undone
     return step.count(At.FAILED) > compensated and found.stages[step.name] is not Stage.DONE
 
 
-def _questions(look: Look, found: Details) -> list[waits.Question]:
+def _questions(look: PageContext, found: Details) -> list[waits.Question]:
     return [waits.question(look, one, name, f"Step {step_name_of(one.job.id)}", found.root.id)
             for name, one in _asking(look, found).items()]
 
 
-def _row(look: Look, found: Details, step: StepPlan) -> Row:
+def _row(look: PageContext, found: Details, step: StepPlan) -> Row:
     record = found.told.get(step.name)
     several = sum(_to_retry(found, one) for one in found.plan.steps) > 1 and not _failed_with_parent(look, found)
     retries = several and _to_retry(found, step) and look.may(ORDERS["retry-step"].role)
@@ -235,18 +235,18 @@ def _state(found: Details, step: StepPlan) -> str:
     return "never" if step.name in found.held else _STATES[found.stages[step.name]]
 
 
-def _href(look: Look, found: Details, step: StepPlan) -> str:
+def _href(look: PageContext, found: Details, step: StepPlan) -> str:
     return look.to.flow(found.root.id, step=step.name) if step.many else look.to.job(step.job_id(found.root.id, 0))
 
 
-def _took(look: Look, record: JobRecord) -> str:
+def _took(look: PageContext, record: JobRecord) -> str:
     if record.started_ms is None or record.state not in {JobState.RUNNING, JobState.COMPLETED, JobState.FAILED}:
         return ""
     return span(max(0, (record.finished_ms or look.now.now_ms) - record.started_ms))
 
 
-def _said(look: Look, step: StepPlan, record: JobRecord) -> str:
-    """What the step's job returned, failed of, or does."""
+def _said(look: PageContext, step: StepPlan, record: JobRecord) -> str:
+    """Describe the result, error or state of a step's job."""
     shown = look.shown(record)
     error = error_of(shown)
     if record.state is JobState.FAILED:
@@ -259,23 +259,23 @@ def _said(look: Look, step: StepPlan, record: JobRecord) -> str:
     return record.state.name.lower() if step.count(At.OPEN, At.STOPS, At.AGAIN, At.NEVER) else ""
 
 
-# The drawing
+# The graph
 
 
-def _drawn(look: Look, found: Details) -> dict[str, graph.Step]:
+def _drawn(look: PageContext, found: Details) -> dict[str, graph.Step]:
     after = graph.direct({step.name: step.after for step in found.plan.steps})
     return {step.name: graph.Step(after[step.name], _state(found, step), _words(look, found, step),
                                   _href(look, found, step), _fraction(found, step), _mark(look, found, step))
             for step in found.plan.steps}
 
 
-def _mark(look: Look, found: Details, step: StepPlan) -> str:
+def _mark(look: PageContext, found: Details, step: StepPlan) -> str:
     one = _sleeper(look, found, step)
     return "" if one is None else "asks" if one.asks(look.now.now_ms) else "asleep"
 
 
-def _words(look: Look, found: Details, step: StepPlan) -> str:
-    """A few words in the step's box."""
+def _words(look: PageContext, found: Details, step: StepPlan) -> str:
+    """Return the caption for a step's box."""
     stage = found.stages[step.name]
     if step.name in found.held:
         return f"held by {found.held[step.name]}"
@@ -296,7 +296,7 @@ def _words(look: Look, found: Details, step: StepPlan) -> str:
 
 
 def _fraction(found: Details, step: StepPlan) -> float:
-    """How far it is."""
+    """Return a step's progress, from 0.0 to 1.0."""
     if step.many:
         return step.count(At.DONE) / max(1, len(step.jobs))
     record = found.told.get(step.name)
@@ -308,8 +308,8 @@ def _fraction(found: Details, step: StepPlan) -> float:
 # The jobs of one step
 
 
-def _step_page(look: Look, found: Details, name: str) -> dict[str, Any]:
-    """Those that need somebody first."""
+def _step_page(look: PageContext, found: Details, name: str) -> dict[str, Any]:
+    """Return the template's variables for one step. Jobs that need attention come first."""
     step = found.plan.step(name)
     if step is None:
         raise NotFound(f"{name_of(look, found.root)} has no step {name[:200]!r}")
@@ -333,11 +333,11 @@ def _step_page(look: Look, found: Details, name: str) -> dict[str, Any]:
     }
 
 
-def _records(look: Look, ids: Iterable[str]) -> dict[str, JobRecord]:
+def _records(look: PageContext, ids: Iterable[str]) -> dict[str, JobRecord]:
     return {record.id: record for record in look.client.store.records(list(ids))}
 
 
-def _line(look: Look, step: StepPlan, record: JobRecord) -> Line:
+def _line(look: PageContext, step: StepPlan, record: JobRecord) -> Line:
     result = shown_result(view_of(look.shown(record))) if record.state is JobState.COMPLETED else None
     note = _said(look, step, record) if result is None else f"returned {value_text(result, SAID_MAX)}"
     return look.line(record, note)

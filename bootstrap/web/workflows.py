@@ -1,27 +1,27 @@
-"""The workflows: those under way, those that failed, and those that ended last."""
+"""The Workflows page: running, failed and recently finished workflows."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import NotFound
+from callboard.core.monitoring.causes import error_of
 from callboard.core.records import JobState, PageMark
 from callboard.core.text.printable import span
-from callboard.core.watching.causes import error_of
-from callboard.core.workflows.flows import Stage, plan_of, stages
-from callboard.web.found import mark_of, mark_text
+from callboard.core.workflows.progress import Stage, plan_of, stages
 from callboard.web.jobs import SEARCH_EVERY_S
+from callboard.web.search import mark_of, mark_text
 from callboard.web.workflow import SAID_MAX, name_of
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, JobsInOrder
-    from callboard.web.look import Look
+    from callboard.web.page_context import PageContext
 
 SHOWN_MAX: Final = 50
-"""Of one state."""
+"""The page size when one state is selected."""
 FIRST_MAX: Final = 15
-"""Of each state, where all are shown."""
+"""The workflows per state when all states are shown."""
 STATES: Final = {"under way": JobState.WAITING, "failed": JobState.FAILED, "done": JobState.COMPLETED,
                  "cancelled": JobState.CANCELLED}
 
@@ -39,18 +39,18 @@ class Row(NamedTuple):
 
 
 class Part(NamedTuple):
-    """What is read of one state.
+    """The workflows read for one state.
 
     Attributes:
-        steps: of each workflow, how many are done, and all.
+        steps: The completed and total steps of each workflow.
     """
 
     page: JobsInOrder
     steps: dict[str, tuple[int, int]]
 
 
-def page(look: Look) -> dict[str, Any]:
-    """What the template shows. Raises NotFound."""
+def page(look: PageContext) -> dict[str, Any]:
+    """Return the template's variables. Raises NotFound."""
     chosen = look.query.get("state", "")
     if chosen and chosen not in STATES:
         raise NotFound(f"no workflow is {chosen[:60]!r}; some are {', '.join(STATES)}")
@@ -68,7 +68,7 @@ def page(look: Look) -> dict[str, Any]:
     }
 
 
-def _part(look: Look, state: JobState, most: int, after: PageMark | None) -> Part:
+def _part(look: PageContext, state: JobState, most: int, after: PageMark | None) -> Part:
     part: Part = look.reads.get(("flows", state, most, after), lambda: _read(look.client.store, state, most, after))
     return part
 
@@ -95,7 +95,7 @@ def _sentence(parts: dict[str, Part]) -> str:
     return "There is no workflow among the newest jobs." if more else "There are no workflows."
 
 
-def _row(look: Look, name: str, record: JobRecord, part: Part) -> Row:
+def _row(look: PageContext, name: str, record: JobRecord, part: Part) -> Row:
     done, steps = part.steps.get(record.id, (0, 0))
     now_ms = look.now.now_ms
     end_ms = record.finished_ms if record.finished_ms is not None else now_ms

@@ -15,18 +15,18 @@ import msgspec
 
 from callboard.core.codec import BROADCAST_MAX_BYTES, FRAME_MAX_BYTES, encode
 from callboard.core.errors import CodecError, PayloadTooLarge
-from callboard.core.storing.payloadkeys import key_bytes
+from callboard.core.storage.payload_keys import key_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
 VERSION: Final = 1
 NAME_MAX: Final = 255
-"""Bytes of a cluster's id, a sender, a target, a correlation id."""
+"""The maximum bytes of a cluster id, sender, target or correlation id."""
 BODY_MAX_BYTES: Final = BROADCAST_MAX_BYTES - 2_048
 """Limit of one broadcast's body; the rest is for the envelope."""
 PARTS_MAX: Final = -(-FRAME_MAX_BYTES // BODY_MAX_BYTES)
-"""Broadcasts that one answer may be split into: as much as a frame on a node's socket."""
+"""The maximum broadcasts per reply. Together they hold as much as a frame on a node's socket."""
 NUMBER_MAX: Final = 2**62
 CLIENT: Final = "client-"
 """The prefix of a client's id. A node uses its boot id, which never has this prefix."""
@@ -35,7 +35,7 @@ TIMEOUT_MAX_S: Final = 300.0
 PROGRAM_MARK: Final = b"callboard/user\n"
 """The prefix of an application's own broadcasts over the same backend. Nodes ignore them."""
 
-_CONTEXT: Final = b"callboard broadcast 1\0"  # so that a mac of ours proves nothing elsewhere
+_CONTEXT: Final = b"callboard broadcast 1\0"  # so that our MACs are not valid in another protocol
 _outer = msgspec.msgpack.Decoder(tuple[int, str, bytes, bytes])
 _inner = msgspec.msgpack.Decoder(tuple[str, str, int, str, int, str, float, int, int, bytes])
 
@@ -52,13 +52,13 @@ class Envelope(NamedTuple):
     """One broadcast.
 
     Attributes:
-        sender: a node's boot id, or a client's id.
-        sequence: grows with each broadcast of its sender.
-        target: the boot id or client's id that it is for; empty means every node.
-        body: a message, or a part of one.
-        correlation: names a request and its reply.
-        timeout_s: how long the sender of a request waits; a hint.
-        part, parts: which part of how many this is.
+        sender: A node's boot id, or a client's id.
+        sequence: A number that grows with each broadcast of the sender.
+        target: The boot id or client's id that it is for; empty means every node.
+        body: A message, or a part of one.
+        correlation: The id that links a request and its reply.
+        timeout_s: How long the sender of a request waits; a hint.
+        part, parts: This part's number, and the total number of parts.
     """
 
     cluster_id: str
@@ -73,7 +73,7 @@ class Envelope(NamedTuple):
     parts: int = 1
 
 
-class Sealed(NamedTuple):
+class SignedEnvelope(NamedTuple):
     """A parsed broadcast that is well formed but not yet verified."""
 
     envelope: Envelope
@@ -91,7 +91,7 @@ class ClusterKeys:
         """Load the keys. The first one signs, and any one verifies.
 
         Raises:
-            InvalidArgument: Raised when one is under 32 characters, or there are more than two; shows none of them.
+            InvalidArgument: One is under 32 characters, or there are more than two; shows none of them.
         """
         keys = key_bytes(texts, "cluster")
         self._keys = {hashlib.sha256(b"callboard key id\0" + key).hexdigest()[:8]: key for key in keys}
@@ -115,7 +115,7 @@ class ClusterKeys:
             return key_id, _mac(key, inner)
         return "", b""
 
-    def verify(self, sealed: Sealed) -> bool:
+    def verify(self, sealed: SignedEnvelope) -> bool:
         """Return True if one of the keys made this MAC, or if there is no key."""
         if not self._keys:
             return True
@@ -131,7 +131,7 @@ def seal(envelope: Envelope, keys: ClusterKeys) -> bytes:
     """Encode and sign a broadcast.
 
     Raises:
-        PayloadTooLarge: Raised when the body exceeds its limit (62 KiB); see `parts_of`.
+        PayloadTooLarge: The body exceeds its limit (62 KiB); see `parts_of`.
     """
     e = envelope
     if len(e.body) > BODY_MAX_BYTES:
@@ -142,7 +142,7 @@ def seal(envelope: Envelope, keys: ClusterKeys) -> bytes:
     return encode([VERSION, *keys.sign(inner), inner], max_bytes=BROADCAST_MAX_BYTES, what="broadcast")
 
 
-def unseal(data: bytes) -> Sealed:
+def unseal(data: bytes) -> SignedEnvelope:
     """Parse a broadcast from untrusted bytes, without verifying its MAC.
 
     Raises:
@@ -157,9 +157,9 @@ def unseal(data: bytes) -> Sealed:
         cluster_id, sender, sequence, target, kind, correlation, timeout_s, part, parts, body = _inner.decode(inner)
         envelope = Envelope(cluster_id, sender, sequence, target, Kind(kind), body, correlation, timeout_s, part, parts)
     except (msgspec.MsgspecError, ValueError, RecursionError, OverflowError) as error:
-        raise CodecError(f"no broadcast of ours: {error}"[:300], cause=error) from error
+        raise CodecError(f"not a callboard broadcast: {error}"[:300], cause=error) from error
     _check(envelope)
-    return Sealed(envelope, key_id, mac, inner)
+    return SignedEnvelope(envelope, key_id, mac, inner)
 
 
 def _check(e: Envelope) -> None:
@@ -176,7 +176,7 @@ def parts_of(body: bytes) -> tuple[bytes, ...]:
     """Split a long reply into parts that each fit one broadcast.
 
     Raises:
-        PayloadTooLarge: Raised when it exceeds 1 MiB.
+        PayloadTooLarge: It exceeds 1 MiB.
     """
     if len(body) > FRAME_MAX_BYTES:
         raise PayloadTooLarge(f"an answer is at most {FRAME_MAX_BYTES:,} bytes, this one has {len(body):,}")

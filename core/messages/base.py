@@ -52,7 +52,7 @@ def encode_message(value: Message, *, max_bytes: int = FRAME_MAX_BYTES) -> bytes
     """Encode a message as msgpack.
 
     Raises:
-        PayloadTooLarge: Raised when it exceeds max_bytes.
+        PayloadTooLarge: It exceeds max_bytes.
     """
     fields = msgspec.to_builtins(value, builtin_types=(bytes,))
     return encode([_tag_of[type(value)], fields], max_bytes=max_bytes, what=type(value).__name__)
@@ -87,7 +87,7 @@ def message_from(kind: type[M], fields: dict[str, Any]) -> M:
     """Build a message of a given class from plain data that did not arrive as msgpack.
 
     Raises:
-        msgspec.ValidationError: Raised when a field is missing or of another type.
+        msgspec.ValidationError: A field is missing or of another type.
     """
     if kind not in _decoders:
         _make_decoder(kind)

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import ClassVar
 
 from callboard.core.messages.base import Message, message
-from callboard.core.records import FinishReceipt, Hand, SessionId, Token
+from callboard.core.records import AssignedRange, FinishReceipt, SessionId, Token
 
 
 @message(60)
-class Rung(Message, frozen=True):
+class Notified(Message, frozen=True):
     """A store notification: jobs may be ready (to Dispatcher) or assigned (to Workers)."""
 
     coalesced: ClassVar[bool] = True
@@ -38,10 +38,10 @@ class CheckSessionsDue(Message, frozen=True):
 
 @message(64)
 class Taken(Message, frozen=True):
-    """Dispatcher to a Worker: assigned and taken in one call, run these."""
+    """Dispatcher to a Worker: run these jobs, which were assigned and fetched in one call."""
 
     session: SessionId
-    hands: tuple[Hand, ...]
+    hands: tuple[AssignedRange, ...]
 
 
 @message(65)
@@ -75,7 +75,7 @@ class TakeAnswered(Message, frozen=True):
     """Worker's store thread to the Worker: rows that the node may run now."""
 
     session: SessionId
-    hands: tuple[Hand, ...] = ()
+    hands: tuple[AssignedRange, ...] = ()
     healing: bool = False
     error: str = ""
 
@@ -103,7 +103,7 @@ class GatheredDue(Message, frozen=True):
 
 @message(71)
 class ExecutorStopped(Message, frozen=True):
-    """Worker's own thread to the Worker: no child is left, every end was reported."""
+    """Worker's I/O thread to the Worker: all children have exited and all outcomes were reported."""
 
 
 @message(72)
@@ -135,9 +135,9 @@ class Marked(Message, frozen=True):
     """Worker's store thread to the Worker: start marks were sent.
 
     Attributes:
-        marked: runs whose mark the store has.
-        refused: runs that go on although their token is no longer the job's.
-        error: why they could not be sent; they are sent again.
+        marked: The executions whose start the store has recorded.
+        refused: The executions that continue although their token is stale.
+        error: The reason why sending failed. It is retried.
     """
 
     marked: tuple[Token, ...] = ()
@@ -190,9 +190,9 @@ class RecallsRead(Message, frozen=True):
     """Worker's store thread to the Worker: the jobs that are recalled from this node.
 
     Attributes:
-        tokens: all of them.
-        purged: those among them that are to be deleted.
-        error: why they could not be read.
+        tokens: All of them.
+        purged: Those among them that are to be deleted.
+        error: The reason why they could not be read.
     """
 
     tokens: tuple[Token, ...] = ()

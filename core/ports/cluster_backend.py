@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.core.ports.clock import Bell
+    from callboard.core.ports.clock import Subscription
     from callboard.core.records import (
         Characteristics,
         LockToken,
@@ -68,14 +68,14 @@ class ClusterBackend(Protocol):
         ...
 
     def resign(self, term: Term) -> None:
-        """End exactly this term; an older one is left alone. Harmless when repeated."""
+        """End exactly this term; an older one is left alone. Idempotent."""
         ...
 
     def leader(self) -> Term | None:
         """Return the current term, or None."""
         ...
 
-    def watch(self, callback: Callable[[], None]) -> Bell:
+    def watch(self, callback: Callable[[], None]) -> Subscription:
         """Call `callback` from a backend thread when leadership or membership may have changed. This is only a hint.
 
         It is also called once soon after subscribing, so that a change just before is not missed.
@@ -86,14 +86,14 @@ class ClusterBackend(Protocol):
         """Send to every subscriber, the sender's own too (64 KiB at most); `characteristics` says what may be lost.
 
         Raises:
-            PayloadTooLarge: Raised when it is longer.
+            PayloadTooLarge: It is longer.
         """
         ...
 
-    def subscribe(self, callback: Callable[[bytes], None]) -> Bell:
+    def subscribe(self, callback: Callable[[bytes], None]) -> Subscription:
         """Call back with each broadcast sent from now on, from a thread of the backend's own."""
         ...
 
     def close(self) -> None:
-        """Close connections; harmless when repeated."""
+        """Close connections. Idempotent."""
         ...

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.defining.jobspec import JobSpec
-    from callboard.core.records import Hand, Token, TokenRun
-    from callboard.core.running.runs import ChildNote, RunEnd, RunningJob
+    from callboard.core.definitions.job_spec import JobSpec
+    from callboard.core.execution.runs import ChildEvent, RunEnd, RunningJob
+    from callboard.core.records import AssignedRange, Token, TokenRange
 
 
 class ExecutorEvents(Protocol):
     """The receiver of an executor's events. Methods are called from the executor's thread and must not block."""
 
-    def on_ends(self, completed: Sequence[TokenRun], others: Sequence[RunEnd]) -> None:
+    def on_ends(self, completed: Sequence[TokenRange], others: Sequence[RunEnd]) -> None:
         """Receive finished executions: ranges that simply completed (the hot path), and the others with details.
 
         Each range lies within one submitted assignment.
@@ -26,7 +26,7 @@ class ExecutorEvents(Protocol):
         """Receive `careful` jobs that have a slot reserved and will start on `Executor.admit`."""
         ...
 
-    def on_notes(self, notes: Sequence[ChildNote]) -> None:
+    def on_notes(self, notes: Sequence[ChildEvent]) -> None:
         """Receive job output, progress, and reports of worker processes that started, were recycled, killed or died."""
         ...
 
@@ -34,7 +34,7 @@ class ExecutorEvents(Protocol):
 class Executor(Protocol):
     """One pool's worker processes ("children") and slots. The node's own process runs no user code.
 
-    Each job given to `submit` comes back through `on_ends` exactly once, whatever happens to its child, unless
+    Each job given to `submit` is reported through `on_ends` exactly once, whatever happens to its child, unless
     `abandon` dropped it.
     """
 
@@ -42,7 +42,7 @@ class Executor(Protocol):
         """Fork the first children. Returns at once."""
         ...
 
-    def submit(self, hands: Sequence[Hand]) -> None:
+    def submit(self, hands: Sequence[AssignedRange]) -> None:
         """Run jobs as slots become free. A job with losses runs with nothing queued behind it. Never blocks.
 
         A `careful` job gets a free slot with nothing queued behind it, is reported through `on_poised`, and starts only
@@ -67,7 +67,7 @@ class Executor(Protocol):
         ...
 
     def resize(self, slots: int) -> None:
-        """Change the number of slots; growing is at once, shrinking lets what runs end. 0 is allowed."""
+        """Set the number of slots, which may be 0. Growth is immediate; shrinking lets running jobs finish."""
         ...
 
     def set_timeout(self, timeout_s: float) -> None:
@@ -113,10 +113,10 @@ class ExecutorHost(Protocol):
     """A node's fork server ("template"), which imports the app once and forks every pool's children."""
 
     def start(self) -> tuple[JobSpec, ...]:
-        """Start the template and wait until it has imported the app.
+        """Start the fork server and wait until it has imported the app.
 
         Raises:
-            AppImportFailed: Raised when the app can't be imported; the message carries its traceback's last lines.
+            AppImportFailed: The app can't be imported; the message carries its traceback's last lines.
         """
         ...
 
@@ -125,5 +125,5 @@ class ExecutorHost(Protocol):
         ...
 
     def stop(self) -> None:
-        """End the template and every child that is left. Harmless when repeated."""
+        """Stop the fork server and all remaining children. Idempotent."""
         ...

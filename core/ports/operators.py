@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
-from callboard.core.notes.queues import QueueStore
+from callboard.core.kv.queues import QueueStore
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
         QueueCounts,
         Retried,
         SessionView,
-        Shelves,
         Token,
+        UnroutableJobs,
     )
 
 
@@ -46,7 +46,7 @@ class OperatorStore(QueueStore, Protocol):
         """Return the live sessions."""
         ...
 
-    def shelves(self) -> Shelves:
+    def shelves(self) -> UnroutableJobs:
         """Return the unroutable jobs, and the job names that each live session defines."""
         ...
 
@@ -74,8 +74,8 @@ class OperatorStore(QueueStore, Protocol):
         It does not expire any more. A unique key that is held until the job is done is taken again; others are not.
 
         Raises:
-            NotFound: Raised when no failed job has that id.
-            Conflict: Raised when the token is another, or the key that it takes again is another job's.
+            NotFound: No failed job has that id.
+            Conflict: The token is another, or the key that it takes again is another job's.
         """
         ...
 
@@ -122,7 +122,7 @@ class OperatorStore(QueueStore, Protocol):
         ...
 
     def set_draining(self, node: str, *, draining: bool) -> None:
-        """Start or stop draining a node by name, by writing or deleting the entry `core.notes.slots.draining_put`.
+        """Start or stop draining a node by name, by writing or deleting the entry `core.kv.slots.draining_put`.
 
         Unlike a plain key-value write, this waits for an assignment to that node that is under way, and notifies the
         nodes and the leader.

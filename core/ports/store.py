@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from callboard.core.notes.composed import Composed
-from callboard.core.notes.lines import LineStore
-from callboard.core.notes.queues import QueueStore
-from callboard.core.notes.store import NoteStore
+from callboard.core.kv.composed import Composed
+from callboard.core.kv.queues import QueueStore
+from callboard.core.kv.store import KvStore
+from callboard.core.kv.wait_lists import WaitListStore
 from callboard.core.ports.board import BoardStore
 from callboard.core.ports.life import LifeStore
 from callboard.core.ports.operators import OperatorStore
-from callboard.core.storing.enderrors import CLOSED
+from callboard.core.storage.end_errors import CLOSED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from callboard.core.ports.clock import Bell
+    from callboard.core.ports.clock import Subscription
     from callboard.core.records import (
         AssignReceipt,
         BeatReply,
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
         Epoch,
         FinishReceipt,
         Held,
-        Look,
+        LeaderPoll,
         NewJob,
         NodeInfo,
         Outcome,
@@ -54,8 +54,8 @@ class Producer(Protocol):
         marked running at once and sent to its node.
 
         Raises:
-            QueueFull: Raised when a bound is reached; nothing was written.
-            PushOutcomeUnknown: Raised when the jobs were sent and no reply came.
+            QueueFull: A bound is reached; nothing was written.
+            PushOutcomeUnknown: The jobs were sent and no reply came.
         """
         ...
 
@@ -70,7 +70,7 @@ class LeaderStore(Protocol):
         """Raise the epoch and record the owner; idempotent for the same claim. Durable when it returns.
 
         Raises:
-            TermRefused: Raised when the term's number is lower than the last of the same backend (or equal, with
+            TermRefused: The term's number is lower than the last of the same backend (or equal, with
                 another owner), or the cluster id or backend is another than the store's.
         """
         ...
@@ -78,13 +78,14 @@ class LeaderStore(Protocol):
     def survey(self, epoch: Epoch, ready_limit: int, known: int | None = None) -> Survey:
         """Read live sessions, what they hold, and how much is ready, each queue counted up to ready_limit.
 
-        A leader that caches sessions (`core/leading/surveys.py`) passes the number of its last `survey` or `look` as
+        A leader that caches sessions (`core/leader/session_cache.py`) passes the number of its last `survey` or `look`
+        as
         `known`, or 0. The store may then return only the sessions that changed since, ignoring heartbeat counters. If
         it can't continue from that number, it returns all.
         """
         ...
 
-    def look(self, epoch: Epoch) -> Look:
+    def look(self, epoch: Epoch) -> LeaderPoll:
         """Poll the live sessions and check for pending work, in one operation."""
         ...
 
@@ -96,8 +97,8 @@ class LeaderStore(Protocol):
 
         Unroutable jobs, whose wait list the plan must name, go in push order and always to `assigned`. The other jobs
         for `take_for` go straight to `running` and are returned. One call returns at most
-        `core.running.prefetch.TAKE_MAX_BYTES` of arguments, plus the job that crosses that limit; the rest stay ready.
-        A store that rewrites arguments at each move applies this limit to other sessions too.
+        `core.execution.prefetch.TAKE_MAX_BYTES` of arguments, plus the job that crosses that limit; the rest stay
+        ready. A store that rewrites arguments at each move applies this limit to other sessions too.
 
         After a plan that assigned nothing, including an empty one, the leader is waiting. It is notified once, when a
         job becomes ready in a queue that had none or a node gains capacity for ready jobs, and then not until it waits
@@ -106,16 +107,16 @@ class LeaderStore(Protocol):
 
         Such a plan may set direct-dispatch rules (`standing`), which replace the previous ones. They end when the wait
         does: on a notification, an assignment or a new epoch. None is set while a job waits to run alone. A push of a
-        single job that `core.leading.standing.may_be_given` follows its queue's rule, with a new token of this epoch,
-        only if `assign` would give the job to that pool, the pool holds fewer than `most` jobs, the queue has no ready
-        job, and the node sends heartbeats (`core.leading.standing.beats`) and is listening (see `hear`).
+        single job that `core.leader.direct_dispatch.may_be_given` follows its queue's rule, with a new token of this
+        epoch, only if `assign` would give the job to that pool, the pool holds fewer than `most` jobs, the queue has no
+        ready job, and the node sends heartbeats (`core.leader.direct_dispatch.beats`) and is listening (see `hear`).
         """
         ...
 
     def promote_due(self, epoch: Epoch, limit: int) -> Promoted:
         """Move up to `limit` delayed jobs that are due by the store's clock to ready, the earliest of each queue first.
 
-        Where more are due, each queue has its turn: none waits for all that another one has.
+        If more are due, the queues take turns, so that none waits for another's whole backlog.
 
         Before that, cancel up to `limit` delayed and ready jobs that have expired, of paused queues too.
         """
@@ -135,7 +136,7 @@ class LeaderStore(Protocol):
 
         Jobs that finished as one range are one row, and their ids are pruned as one. Return the total of jobs and ids
         removed; if it is `limit` or more, another call may find more. This also removes ended sessions, recounts the
-        jobs that sessions hold, and follows the wall clock (see `core/storing/storeclock.py`).
+        jobs that sessions hold, and follows the wall clock (see `core/storage/store_clock.py`).
         """
         ...
 
@@ -151,7 +152,7 @@ class NodeStore(Protocol):
         `known` has the names of the jobs that its app defines. Only 4,000 are recorded.
 
         Raises:
-            Conflict: Raised when a live session of the same node name has another boot id; the message says so.
+            Conflict: A live session of the same node name has another boot id; the message says so.
         """
         ...
 
@@ -159,7 +160,7 @@ class NodeStore(Protocol):
         """Record a heartbeat: increment the session's counter and replace its pool reports.
 
         Raises:
-            SessionEnded: Raised when the leader ended it.
+            SessionEnded: The leader ended it.
         """
         ...
 
@@ -182,11 +183,11 @@ class NodeStore(Protocol):
         from a lost reply. The size limit of `assign` applies; the rest stay assigned.
 
         Raises:
-            SessionEnded: Raised when the session has ended; nothing was moved.
+            SessionEnded: The session has ended; nothing was moved.
         """
         ...
 
-    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Bell:
+    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Subscription:
         """Call `callback` from a store thread with each job that a push dispatched directly to this pool.
 
         The job is already marked running. Like any notification this may be late or lost, in which case `take` with
@@ -205,8 +206,9 @@ class NodeStore(Protocol):
         ...
 
 
-class StoreActs(
-    Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, QueueStore, NoteStore, LineStore, Protocol,
+class StoreOperations(
+    Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, QueueStore, KvStore, WaitListStore,
+    Protocol,
 ):
     """The operations that each store implements. The set is closed: new features build on key-value entries."""
 
@@ -215,10 +217,10 @@ class StoreActs(
         """The store's guarantees and limits."""
         ...
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> Bell:
+    def listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
         """Call `callback` from a store thread on each notification of `topic`: "leader", "session-<id>" or "nodes".
 
-        "due" is notified by the writer of a job that is due soon (`core.leading.due`), not by the store. Notifications
+        "due" is notified by the writer of a job that is due soon (`core.leader.due`), not by the store. Notifications
         may be late, duplicated or lost, so a slow poll backs them up.
         """
         ...
@@ -235,9 +237,9 @@ class StoreActs(
         ...
 
     def close(self) -> None:
-        """Close connections; harmless when repeated."""
+        """Close connections. Idempotent."""
         ...
 
 
-class JobStore(StoreActs, Composed, Protocol):
+class JobStore(StoreOperations, Composed, Protocol):
     """A job store: the source of truth for jobs and for which node runs each."""

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import NamedTuple, NewType
 
+from callboard.core.records.batches import TakenJobs
 from callboard.core.records.jobs import Token
-from callboard.core.records.packs import TakenJobs
 
 SessionId = NewType("SessionId", int)
 """The id of one registration of a node. The store issues increasing ids and never reuses one."""
@@ -91,7 +91,7 @@ class SessionView(NamedTuple):
 
 
 class IsolatedJob(NamedTuple):
-    """A ready job that has lost two nodes: it runs alone on a node or not at all."""
+    """A ready job that was lost with two nodes, and now only runs alone on a node."""
 
     ref: int
     id: str
@@ -115,14 +115,14 @@ class Survey(NamedTuple):
     live: int | None = None
 
 
-class Look(NamedTuple):
+class LeaderPoll(NamedTuple):
     """The result of an idle leader's periodic poll, read in one operation.
 
     Attributes:
         ready: A ready job could be assigned, given capacity.
         due_s: Seconds until the next job is due or expires; infinite if there is none.
         shelved: Unroutable jobs are waiting.
-        entries: The version of the guard `WRITTEN` in `core/notes/cron.py`. It changes when a cron entry is written,
+        entries: The version of the guard `WRITTEN` in `core/kv/cron.py`. It changes when a cron entry is written,
             paused or removed.
         number: As in `Survey`.
     """
@@ -152,13 +152,14 @@ class IsolatedAssignment(NamedTuple):
     job: IsolatedJob
 
 
-class Shelf(NamedTuple):
-    """Unroutable jobs of one queue and name, waiting for a node that defines them; see `core/leading/shelves.py`.
+class UnroutableGroup(NamedTuple):
+    """Unroutable jobs of one queue and name, waiting for a node that defines them; see `core/leader/unroutable.py`.
 
     Attributes:
         line: Their wait list.
         jobs: Their number, counted up to 1,000.
-        need: The signature that their arguments require, once one job was inspected; see `core/defining/needs.py`.
+        need: The signature that their arguments require, once one job was inspected; see
+            `core/definitions/signature_compat.py`.
     """
 
     queue: str
@@ -169,7 +170,7 @@ class Shelf(NamedTuple):
     need: str = ""
 
 
-class Shelves(NamedTuple):
+class UnroutableJobs(NamedTuple):
     """The groups of unroutable jobs, and the job names that each node defines.
 
     Attributes:
@@ -177,11 +178,11 @@ class Shelves(NamedTuple):
         known: Digests of the job names that each live session defines; empty if no job is unroutable.
     """
 
-    shelves: tuple[Shelf, ...] = ()
+    shelves: tuple[UnroutableGroup, ...] = ()
     known: Mapping[SessionId, frozenset[str]] = MappingProxyType({})
 
 
-class ShelfAssignment(NamedTuple):
+class RerouteAssignment(NamedTuple):
     """An assignment of up to `jobs` previously unroutable jobs to a session's pool, in push order."""
 
     session: SessionId
@@ -191,10 +192,10 @@ class ShelfAssignment(NamedTuple):
     jobs: int
 
 
-class StandingOrder(NamedTuple):
+class DirectDispatch(NamedTuple):
     """A direct-dispatch rule: a job pushed alone to the queue goes straight to a session's pool.
 
-    See `core/leading/standing.py`.
+    See `core/leader/direct_dispatch.py`.
 
     Attributes:
         most: The maximum number of jobs that the pool may then hold, including the new one.
@@ -215,8 +216,8 @@ class Plan(NamedTuple):
 
     assignments: tuple[Assignment, ...] = ()
     isolated: tuple[IsolatedAssignment, ...] = ()
-    shelved: tuple[ShelfAssignment, ...] = ()
-    standing: tuple[StandingOrder, ...] = ()
+    shelved: tuple[RerouteAssignment, ...] = ()
+    standing: tuple[DirectDispatch, ...] = ()
 
     @property
     def empty(self) -> bool:

@@ -36,7 +36,7 @@ from callboard.core.errors import InvalidSchedule
 LINE_MAX: Final = 200
 """The maximum length of a cron expression, in characters."""
 _CACHED_MAX: Final = 10_000
-"""A search takes a millisecond, and a leader asks each second for each schedule's next tick after the last one."""
+"""The cache size. A search takes a millisecond, and the leader needs every schedule's next tick each second."""
 ALIASES: Final = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
@@ -66,12 +66,12 @@ _ABBREVIATION: Final = 4
 _REGIONS: Final = frozenset({"africa", "america", "asia", "atlantic", "australia", "europe", "indian", "pacific"})
 
 
-class CronLine(NamedTuple):
+class CronExpression(NamedTuple):
     """A validated cron expression and its time zone.
 
     Attributes:
-        line: five fields, an alias resolved; or `@every 30s`.
-        timezone: an IANA name.
+        line: The cron expression: five fields (aliases are resolved), or an interval such as `@every 30s`.
+        timezone: An IANA name.
     """
 
     line: str
@@ -79,7 +79,7 @@ class CronLine(NamedTuple):
 
 
 @lru_cache(maxsize=_CACHED_MAX)
-def parse(line: str, timezone: str) -> CronLine:
+def parse(line: str, timezone: str) -> CronExpression:
     """Validate a cron expression and its time zone.
 
     Raises:
@@ -87,40 +87,41 @@ def parse(line: str, timezone: str) -> CronLine:
     """
     zone(timezone)
     if len(line) > LINE_MAX:
-        raise InvalidSchedule(f"a cron line has at most {LINE_MAX} characters, not {len(line):,}")
+        raise InvalidSchedule(f"a cron expression has at most {LINE_MAX} characters, not {len(line):,}")
     text = line.strip()
     if text.lower().startswith("@every"):
-        return CronLine(_every(text), timezone)
+        return CronExpression(_every(text), timezone)
     if text.startswith("@"):
         if text.lower() not in ALIASES:
-            raise InvalidSchedule(f"cron line {line!r} is no known alias{did_you_mean(text.lower(), ALIASES)}; "
-                                  f"they are {', '.join(ALIASES)}, and such as '@every 30s'")
+            raise InvalidSchedule(f"cron expression {line!r} is not a known alias"
+                                  f"{did_you_mean(text.lower(), ALIASES)}; they are {', '.join(ALIASES)}, "
+                                  "and such as '@every 30s'")
         text = ALIASES[text.lower()]
     fields = text.split()
     if len(fields) != _FIELDS:
-        raise InvalidSchedule(f"cron line {line!r} has {len(fields)} fields, but needs five: "
+        raise InvalidSchedule(f"cron expression {line!r} has {len(fields)} fields, but needs five: "
                               "minute hour day-of-month month day-of-week, for example '0 9 * * MON-FRI'")
     text = " ".join(_rolled_out(field, *_ROUND[at]) if at in _ROUND else field for at, field in enumerate(fields))
     try:
         first = next(CronSim(text, _FROM), None)
     except CronSimError as error:
         if not _fields_are_valid(fields):
-            raise InvalidSchedule(f"cron line {line!r} can't be read: {_reason(error)}; "
+            raise InvalidSchedule(f"cron expression {line!r} can't be read: {_reason(error)}; "
                                   "fields are minute (0-59) hour (0-23) day (1-31) month (1-12) weekday (0-7)",
                                   cause=error) from error
         first = None  # each field is right, and the day exists in none of its months
     if first is None:
-        raise InvalidSchedule(f"cron line {line!r} never fires: no such day comes within 50 years; "
+        raise InvalidSchedule(f"cron expression {line!r} never fires: no such day comes within 50 years; "
                               "check day of month, month and day of week")
-    return CronLine(text, timezone)
+    return CronExpression(text, timezone)
 
 
 def _every(text: str) -> str:
     """Validate and normalise an `@every` expression. Raises InvalidSchedule."""
     line = " ".join(text.lower().split())
     if not 0 < _period_s(line) <= _EVERY_MAX_S:
-        raise InvalidSchedule(f"cron line {text!r} can't be read: @every takes a whole number with s, m or h, from a "
-                              "second to a year, for example '@every 30s' or '@every 90m'")
+        raise InvalidSchedule(f"cron expression {text!r} can't be read: @every takes a whole number with s, m or h, "
+                              "from a second to a year, for example '@every 30s' or '@every 90m'")
     return line
 
 
@@ -130,7 +131,7 @@ def _period_s(line: str) -> int:
     return 0 if found is None else int(found[1]) * _UNITS_S[found[2]]
 
 
-def check_steps(cron: CronLine) -> None:
+def check_steps(cron: CronExpression) -> None:
     """Reject a step larger than its field: `*/90` would fire hourly. Stored expressions are not checked.
 
     Raises:
@@ -143,8 +144,8 @@ def check_steps(cron: CronLine) -> None:
             if int(step) > size:
                 longer = ("; '0 */3 * * *' and '30 1-23/3 * * *' together are every 90 minutes" if units == "minutes"
                           else "; name the times instead")
-                raise InvalidSchedule(f"cron line {cron.line!r}: */{step} would fire once each {whole}, for {units} "
-                                      f"begin anew with it: a step is at most {size}{longer}")
+                raise InvalidSchedule(f"cron expression {cron.line!r}: */{step} would fire once each {whole}, "
+                                      f"since {units} restart with it: a step is at most {size}{longer}")
 
 
 def _rolled_out(field: str, first: int, count: int, names: tuple[str, ...]) -> str:
@@ -156,8 +157,8 @@ def _rolled_out(field: str, first: int, count: int, names: tuple[str, ...]) -> s
     for at, part in enumerate(parts):
         found = _RANGE.fullmatch(part)
         low, high = (number(found[1]), number(found[2])) if found else (0, 0)
-        if found and found[3] != "0" and first <= high < low < first + count:
-            every = range(low, high + count + 1, int(found[3] or 1))
+        if found and (step := int(found[3] or 1)) and first <= high < low < first + count:
+            every = range(low, high + count + 1, step)
             parts[at] = ",".join(str((value - first) % count + first) for value in every)
     return ",".join(parts) if parts != field.upper().split(",") else field
 
@@ -180,13 +181,13 @@ def zone(timezone: str) -> tzinfo:
 
 
 @lru_cache(maxsize=_CACHED_MAX)
-def next_after(cron: CronLine, after_ms: int) -> int | None:
+def next_after(cron: CronExpression, after_ms: int) -> int | None:
     """Return the first tick after a time (milliseconds since 1970), or None if there is none within 50 years.
 
     None also for an instant before 1970 or too close to the year 9999.
 
     Raises:
-        InvalidSchedule: Raised when the value was not made by `parse` and is wrong.
+        InvalidSchedule: The value was not made by `parse` and is wrong.
     """
     if not 0 <= after_ms <= _LATEST_MS:
         return None
@@ -200,11 +201,11 @@ def next_after(cron: CronLine, after_ms: int) -> int | None:
             if tick_ms > after_ms:
                 return tick_ms
     except CronSimError as error:
-        raise InvalidSchedule(f"cron line {cron.line!r} can't be read: {_reason(error)}", cause=error) from error
+        raise InvalidSchedule(f"cron expression {cron.line!r} can't be read: {_reason(error)}", cause=error) from error
     return None
 
 
-def ticks_between(cron: CronLine, last_ms: int, now_ms: int, limit: int) -> tuple[int, ...]:
+def ticks_between(cron: CronExpression, last_ms: int, now_ms: int, limit: int) -> tuple[int, ...]:
     """Return up to `limit` ticks in `(last_ms, now_ms]`, oldest first."""
     ticks: list[int] = []
     tick = next_after(cron, last_ms)
@@ -214,7 +215,7 @@ def ticks_between(cron: CronLine, last_ms: int, now_ms: int, limit: int) -> tupl
     return tuple(ticks)
 
 
-def newest_tick(cron: CronLine, last_ms: int, now_ms: int) -> int | None:
+def newest_tick(cron: CronExpression, last_ms: int, now_ms: int) -> int | None:
     """Return the last tick in `(last_ms, now_ms]`, or None. A binary search takes about 40 steps at most."""
     newest = None
     low, high = last_ms, now_ms

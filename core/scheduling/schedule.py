@@ -23,7 +23,7 @@ from callboard.core.codec import SEALED
 from callboard.core.errors import CodecError, InvalidSchedule
 from callboard.core.records import Tick
 from callboard.core.scheduling.cron import newest_tick, next_after, parse, ticks_between
-from callboard.core.storing.ids import FLOW_NAME
+from callboard.core.storage.ids import FLOW_NAME
 
 if TYPE_CHECKING:
     from callboard.core.records import NewJob, ScheduleRow
@@ -31,9 +31,9 @@ if TYPE_CHECKING:
 DEFAULT_WINDOW_S: Final = {"skip": 60.0, "once": 86_400.0, "all": 86_400.0}
 """Policies for missed ticks, and the window of each where none is given, in seconds."""
 STEPS_MAX: Final = 100
-"""Ticks that one decision fires at most; the rest come with the next, at once. Of a workflow it fires one."""
+"""The maximum ticks fired per decision (one for a workflow). The next decision follows at once with the rest."""
 MISSED_MAX: Final = 1_000
-"""Missed ticks are counted up to here, for the event."""
+"""The cap on the count of missed ticks in the event."""
 NAME_PLAIN_MAX: Final = 150
 """Schedule names up to this length appear verbatim in their jobs' ids."""
 
@@ -64,11 +64,11 @@ def check_policy(missed: str) -> str:
     """Validate a policy for missed ticks.
 
     Raises:
-        InvalidSchedule: Raised when it is not "skip", "once" or "all".
+        InvalidSchedule: It is not "skip", "once" or "all".
     """
     if missed not in DEFAULT_WINDOW_S:
         hint = did_you_mean(missed, DEFAULT_WINDOW_S)
-        raise InvalidSchedule(f"missed={missed!r} is no policy for missed ticks{hint}; it is 'skip', 'once' or 'all'")
+        raise InvalidSchedule(f"missed={missed!r} is not a policy for missed ticks{hint}; use 'skip', 'once' or 'all'")
     return missed
 
 
@@ -76,8 +76,8 @@ def due(row: ScheduleRow, now_ms: int) -> Decision:
     """Decide which ticks fire now.
 
     Args:
-        row: the entry as the store has it.
-        now_ms: the store's clock.
+        row: The entry as the store has it.
+        now_ms: The store's clock.
 
     Raises:
         InvalidSchedule: The row is unreadable or encrypted, or its expression, zone, policy or window is invalid
@@ -86,7 +86,7 @@ def due(row: ScheduleRow, now_ms: int) -> Decision:
     if row.unreadable:
         raise InvalidSchedule(row.unreadable)
     if row.job.body.startswith(SEALED):
-        raise InvalidSchedule(f"the schedule {row.name!r} is sealed, and this node has no payload key "
+        raise InvalidSchedule(f"the schedule {row.name!r} is encrypted, and this node has no payload key "
                               "(CALLBOARD_PAYLOAD_KEY): it does not fire while this node leads")
     policy = check_policy(row.missed)
     if not 0 <= row.window_s <= DELAY_MAX_S:
@@ -137,7 +137,7 @@ def pushed_jobs(row: ScheduleRow, job_id: str) -> tuple[NewJob, ...]:
     """Return the entry's job under this id or, for a workflow, all its jobs with the workflow's own first."""
     if row.job.name != FLOW_NAME:
         return (replace(row.job, id=job_id),)
-    from callboard.core.workflows.copies import with_id  # noqa: PLC0415 - for such entries alone
+    from callboard.core.workflows.copies import with_id  # noqa: PLC0415 - only needed for such entries
 
     return tuple(with_id([row.job, *row.steps], job_id))
 

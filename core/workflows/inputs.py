@@ -16,14 +16,14 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import CodecError
-from callboard.core.running.result import decode_result, packed_in
-from callboard.core.storing.ids import LONE, MEMBER, id_in_step
+from callboard.core.execution.result import decode_result, packed_in
+from callboard.core.storage.ids import LONE, MEMBER, id_in_step
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
 INPUTS: Final = "r"
-"""Their key in a body."""
+"""The key of the inputs in a job's body."""
 _JOBS_MAX: Final = 1 << 20
 Path = tuple[str | int, ...]
 """The keys and indexes that lead to a place in lists and dicts."""

@@ -5,17 +5,17 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.errorrecord import encode_error
+from callboard.core.error_record import encode_error
 from callboard.core.records import ErrorRecord, FlowEnd, FlowMove
-from callboard.core.workflows.anew import ENDED
-from callboard.core.workflows.flowplan import At, Root, encode_plan
+from callboard.core.workflows.plan import At, Root, encode_plan
+from callboard.core.workflows.rerun import ENDED
 from callboard.core.workflows.stages import OVER, Stage, is_free, stage_of, stages, tolerated, turns
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from callboard.core.records import FlowRow
-    from callboard.core.workflows.flowplan import FlowPlan, StepPlan
+    from callboard.core.workflows.plan import FlowPlan, StepPlan
 
 LOOK_S: Final = 60.0
 """Seconds after which a workflow without changes is reconciled with its jobs.
@@ -120,7 +120,7 @@ class Mover:
         free, ids, cancelled = is_free(step, found), list[str](), list[str]()
         if step.each:
             ids = self._take(step, turns(self._plan, step, found), At.OPEN)
-            if free:  # those that still wait are behind failures that are tolerated
+            if free:  # the jobs that still wait depend on tolerated failures
                 cancelled = self._take(step, step.places(At.WAITS), At.NEVER)
         elif free and (all(found[name] is Stage.DONE for name in step.after) or self._may_rest()):
             ids = self._take(step, step.places(At.WAITS), At.OPEN)

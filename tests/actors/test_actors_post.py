@@ -9,9 +9,9 @@ import threading
 import pytest
 from kit import eventually
 
-from callboard.actors import post
+from callboard.actors import broadcast
 from callboard.core.cluster.envelope import CLIENT, PROGRAM_MARK, ClusterKeys, Kind, Sender, unseal
-from callboard.core.cluster.socketmessages import AskJobs, KnownJobs
+from callboard.core.cluster.socket_messages import AskJobs, KnownJobs
 from callboard.core.codec import encode
 from callboard.core.errors import ClusterUnavailable, CodecError
 from callboard.core.messages import (
@@ -135,7 +135,7 @@ def test_what_is_not_allowed_is_refused_with_an_event(bench, listening):
     refusal(bench, node, "not allowed", message=BeatDue(), kind=Kind.TELL, me=f"{CLIENT}4")
     refusal(bench, node, "not allowed", kind=Kind.TELL, me=f"{CLIENT}5")
     refusal(bench, node, "not allowed", kind=Kind.REPLY, me=f"{CLIENT}6")
-    refusal(bench, node, "no message of ours", data=b"\x80\x04\x95cos\nsystem\n", me=f"{CLIENT}7")
+    refusal(bench, node, "not a callboard message", data=b"\x80\x04\x95cos\nsystem\n", me=f"{CLIENT}7")
     bench.cluster.broadcast(PROGRAM_MARK + b"a program's own")
     assert isinstance(Caller(bench, me=f"{CLIENT}9").ask(node, AskStatus()), NodeStatus)
     assert "not readable" not in {line["reason"] for line in node.events.named("cluster.message_refused")}
@@ -146,7 +146,7 @@ def test_what_is_not_allowed_is_refused_with_an_event(bench, listening):
 
 def test_a_newer_versions_message_is_refused_with_an_event_and_its_new_field_let_pass(bench, listening):
     node = listening()
-    refusal(bench, node, "no message of ours", data=encode([9_999, {"queue": "default"}]))
+    refusal(bench, node, "not a callboard message", data=encode([9_999, {"queue": "default"}]))
     newer = encode([82, {"queue": "default", "slots": 9, "colour": "blue"}])
     assert Caller(bench, me=f"{CLIENT}2").ask(node, None, data=newer) == Done(9)
 
@@ -207,7 +207,7 @@ def post_crash():
 
 def test_a_flood_is_bounded_and_the_node_answers_behind_it(bench, listening, monkeypatch):
     node = listening()
-    monkeypatch.setattr(post, "WAITING_MAX", 8)
+    monkeypatch.setattr(broadcast, "WAITING_MAX", 8)
     go, first = threading.Event(), threading.Event()
     inner = bench.cluster.nodes
 
@@ -251,7 +251,7 @@ def test_nobody_gets_an_answer_after_its_deadline(bench, listening, monkeypatch)
 
 def test_an_order_reaches_other_nodes_at_once_though_no_bell_of_the_store_does(bench, listening, monkeypatch):
     """Sessions of a minute: the next beat would be 15 s away."""
-    monkeypatch.setattr(bench.store._bells, "ring", lambda *_: None)
+    monkeypatch.setattr(bench.store._notifier, "ring", lambda *_: None)
     first, second = (listening(name, session_ttl_s=60.0) for name in ("n1", "n2"))
     second.events.wait("heartbeat.session_opened")
     eventually(lambda: len(bench.cluster.nodes()) == 2, 10.0, "both are members")
@@ -264,7 +264,7 @@ def test_a_nudge_from_no_member_is_refused(bench, listening):
     refusal(bench, node, "unknown sender", message=Nudge(), kind=Kind.TELL, target=False, me="no member")
     bench.cluster.register(NodeInfo("other", "boot-other"), 60.0)
     before = node.events.named("cluster.message_refused")
-    threading.Event().wait(post.MEMBERS_EVERY_S)  # the backend is asked again after that
+    threading.Event().wait(broadcast.MEMBERS_EVERY_S)  # the backend is asked again after that
     Caller(bench, me="boot-other").say(None, Nudge(), Kind.TELL)
     assert isinstance(Caller(bench).ask(node, AskStatus()), NodeStatus)
     assert [line["reason"] for line in node.events.named("cluster.message_refused")[len(before):]] == []

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from callboard.core.errorrecord import decode_error, encode_error
-from callboard.core.leading.shelves import shelf_line
+from callboard.core.error_record import decode_error, encode_error
+from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.records import (
     Assignment,
     AssignReceipt,
@@ -24,8 +24,8 @@ from callboard.core.records import (
     PoolReport,
     QueueCounts,
     QueueShare,
+    RerouteAssignment,
     SessionId,
-    ShelfAssignment,
     TakenJob,
     TermClaim,
 )
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.core.ports import JobStore
-    from callboard.core.storing.retention import Retention
+    from callboard.core.storage.retention import Retention
 
 BOOM = encode_error(ErrorRecord("ValueError", "boom"))
 KEEPING = [kind for kind in OutcomeKind if kind is not OutcomeKind.PURGED]
@@ -144,12 +144,13 @@ class Rig:
 
     def shelve(self, session: SessionId, *jobs: TakenJob) -> None:
         """The node does not know these."""
-        outcomes = [Outcome(held(one), OutcomeKind.NOT_KNOWN, shelf=shelf_line(one.queue, one.name)) for one in jobs]
+        outcomes = [Outcome(held(one), OutcomeKind.NOT_KNOWN, shelf=unroutable_list(one.queue, one.name))
+                    for one in jobs]
         assert self.store.finish(session, outcomes) == FinishReceipt(len(jobs), ())
 
     def unshelve(self, session: SessionId, count: int = 1, queue: str = "q", name: str = "app.work") -> AssignReceipt:
         """Give a session jobs of one shelf."""
-        order = ShelfAssignment(session, queue, queue, shelf_line(queue, name), count)
+        order = RerouteAssignment(session, queue, queue, unroutable_list(queue, name), count)
         return self.store.assign(self.epoch, Plan(shelved=(order,)))
 
     def look(self) -> AssignReceipt:
@@ -211,7 +212,7 @@ class Rig:
                delay_s: float = 0.0, error: bytes | None = None, result: bytes | None = None,
                progress: tuple[float | None, str] | None = None) -> FinishReceipt:
         """One outcome."""
-        shelf = shelf_line("q", "app.work") if kind is OutcomeKind.NOT_KNOWN else ""
+        shelf = unroutable_list("q", "app.work") if kind is OutcomeKind.NOT_KNOWN else ""
         return self.store.finish(session, [Outcome(held(job), kind, delay_s, error, result, progress, shelf)])
 
     def succeed(self, session: SessionId, job: TakenJob, kind: OutcomeKind = OutcomeKind.COMPLETED, *,

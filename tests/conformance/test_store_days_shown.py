@@ -15,17 +15,17 @@ from kit import eventually
 from webkit import EVIL, Board
 
 import callboard
-from callboard.core.notes.events import event_id
-from callboard.core.notes.runs import AWAITS, DATA, EVENT, put_steps
-from callboard.core.notes.values import Change, Drop, Put
+from callboard.core.kv.events import event_id
+from callboard.core.kv.runs import AWAITS, DATA, EVENT, put_steps
+from callboard.core.kv.values import Change, Drop, Put
+from callboard.core.monitoring.asleep import due_ms_of
+from callboard.core.monitoring.timeline import timeline
 from callboard.core.records import JobState
-from callboard.core.watching.asleep import due_ms_of
-from callboard.core.watching.timeline import timeline
 from callboard.healthcheck import HealthChecker
 from callboard.reads.histories import read_history
-from callboard.reads.reasons import reason_of
 from callboard.reads.sleepers import count_sleepers
 from callboard.web.access import Role
+from callboard.why import reason_of
 
 if TYPE_CHECKING:
     from storekit import Rig
@@ -357,7 +357,7 @@ def test_bad_children_are_one_cause_whose_buttons_retry_the_topmost_parents(days
         assert "`callboard failed retry a`" in days.why(job_id).sentence
     for page in (days.page("job", id=f"{pages}~jobs~1"), days.page("workflow", id=pages)):
         assert re.findall(">(Retry[^<]*)</button>", page) == ["Retry parent shown.folder"]
-    assert heading(days.page("failures")) == "6 jobs failed for good, for 1 reason."
+    assert heading(days.page("failures")) == "6 jobs failed permanently, for 1 reason."
     (cause,) = causes(days)
     BAD_PAGES.clear()
     days.board.give("retry-one", cause=cause)

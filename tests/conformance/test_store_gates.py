@@ -1,33 +1,33 @@
-"""Jobs that must be let in, by limits or shares. core/limits/gates.py decides; here a store carries it out."""
+"""Jobs that must be let in, by limits or shares. core/limits/admission.py decides; here a store carries it out."""
 
 from __future__ import annotations
 
 import pytest
 from storekit import BOOM, Rig, held, job
 
-from callboard.actors import flows
-from callboard.actors.gates import Gating
+from callboard.actors import workflows
+from callboard.actors.admission import AdmissionControl
 from callboard.core.errors import StaleEpoch
-from callboard.core.limits.gatewords import About, Tenant, pack_about
-from callboard.core.limits.lines import KEY, RESTS, SHARE, TENANT, unpack_joined
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.wait_lists import KEY, RESTS, SHARE, TENANT, unpack_joined
 from callboard.core.records import (
     GONE,
     LET_IN,
+    AdmissionStep,
     CancelResult,
-    GatedRow,
-    GateStep,
     JobState,
     KeyLimit,
     KeyRow,
+    LimitedRow,
     NewJob,
     OutcomeKind,
     Plan,
 )
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.storing.lines import GATE_LATER
-from callboard.core.storing.news import GATE
-from callboard.core.workflows.flowplan import At, StepPlan
-from callboard.core.workflows.flows import pack_body
+from callboard.core.storage.change_feed import GATE
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.wait_lists import GATE_LATER
+from callboard.core.workflows.plan import At, StepPlan
+from callboard.core.workflows.progress import pack_body
 
 S = JobState
 
@@ -37,10 +37,10 @@ class Leader:
 
     def __init__(self, rig: Rig) -> None:
         self.rig = rig
-        self.gating = Gating(rig.store)
+        self.gating = AdmissionControl(rig.store)
 
     def settle(self) -> int:
-        return flows.settle(self.rig.store, self.rig.epoch, 500, self.gating)
+        return workflows.settle(self.rig.store, self.rig.epoch, 500, self.gating)
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ def leader(rig: Rig) -> Leader:
 
 def limited(*job_ids: str, keys: tuple[str, ...] = ("k",), tenant: str | None = None,
             **options: object) -> list[NewJob]:
-    about = pack_about(About("q", keys, tenant and Tenant(tenant), 0))
+    about = pack_about(KeySpec("q", keys, tenant and Tenant(tenant), 0))
     return [job(job_id, gate=about, **options) for job_id in job_ids]
 
 
@@ -213,13 +213,14 @@ def test_a_key_waits_also_where_the_job_that_was_told_so_gives_it_back(rig: Rig,
     assert leader.settle() == 1
 
 
-def step_of(rig: Rig, job_id: str, *step) -> GateStep:
+def step_of(rig: Rig, job_id: str, *step) -> AdmissionStep:
     """A step that is decided by where the job is now."""
     found = rig.record(job_id)
-    return GateStep(GatedRow(job_id, line_of(rig, job_id) or found.line, found.place, limited("x")[0].gate), *step)
+    return AdmissionStep(LimitedRow(job_id, line_of(rig, job_id) or found.line, found.place, limited("x")[0].gate),
+                         *step)
 
 
-def advance(rig: Rig, *steps: GateStep, spent=None):
+def advance(rig: Rig, *steps: AdmissionStep, spent=None):
     return rig.store.advance_gates(rig.epoch, rig.store.gates(rig.epoch).version, [], steps, spent or {})
 
 
@@ -270,7 +271,7 @@ def test_a_retried_job_is_not_let_in_before_its_failure_is_heard(rig: Rig, leade
     rig.store.retry_failed("a", None)
     rig.clock.advance(2)
     for _ in range(10):
-        flows.advance(rig.store, rig.epoch, 1, (), leader.gating)
+        workflows.advance(rig.store, rig.epoch, 1, (), leader.gating)
     assert (rig.state("a"), line_of(rig, "a")) == (S.READY, LET_IN)
 
 
@@ -314,7 +315,7 @@ def test_who_waits_for_another_attempt_expires_all_the_same(rig: Rig, leader: Le
 
 
 def test_a_paused_queue_holds_no_key_that_others_wait_for(rig: Rig, leader: Leader):
-    about = pack_about(About("paused", ("k",), None, 0))
+    about = pack_about(KeySpec("paused", ("k",), None, 0))
     rig.store.push([job(one, "paused", gate=about) for one in ("p1", "p2", "p3")])
     leader.settle()
     rig.store.push(limited("a", "b"))
@@ -395,7 +396,7 @@ def test_a_job_that_is_retried_at_once_does_not_wait_for_the_next_delayed_one(ri
     rig.succeed(session, rig.run_one(session), OutcomeKind.FAILED, error=BOOM)
     rig.store.retry_failed("a", None)
     rig.clock.advance(1.0)
-    flows.settle(rig.store, rig.epoch, news_max, leader.gating)
+    workflows.settle(rig.store, rig.epoch, news_max, leader.gating)
     assert rig.state("a") is S.READY
 
 
@@ -413,6 +414,21 @@ def test_tenants_and_a_backlog_of_later_jobs_share_the_queue(rig: Rig, leader: L
         rig.succeed(session, one)
         leader.settle()
     assert ran == "t" * 12 + "p" * 10 + "t" * 4
+
+
+def test_the_first_tenant_of_a_queue_with_a_backlog_keeps_its_turn_when_the_leader_is_late(rig: Rig, leader: Leader):
+    session, ran = rig.node(capacity=1), []
+    leader.settle()
+    rig.push("earlier")
+    leader.gating.plan(rig.store.survey(rig.epoch, 100), lambda _: Plan())
+    for jobs in (limited("tenant", keys=(), tenant="acme"), [job("later")], []):
+        rig.clock.advance(0.01)
+        rig.store.push(jobs)
+    leader.settle()
+    for _ in range(3):
+        ran.append(rig.run_one(session))
+        rig.succeed(session, ran[-1])
+    assert [one.id for one in ran] == ["earlier", "tenant", "later"]
 
 
 def test_an_end_costs_the_leader_three_requests(rig: Rig, leader: Leader, monkeypatch: pytest.MonkeyPatch):

@@ -10,14 +10,14 @@ from test_store_gates import Leader, limited, line_of
 
 from callboard.core.codec import decode
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.gatewords import About, pack_about
-from callboard.core.limits.lines import KEY
+from callboard.core.kv import admission as notes
+from callboard.core.kv.start_permits import take_permits
+from callboard.core.kv.stops import order_stop, stopped
+from callboard.core.kv.values import Change, InList, Put
+from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.limits.permits import AGAIN_S
+from callboard.core.limits.wait_lists import KEY
 from callboard.core.messages import StopKey
-from callboard.core.notes import gates as notes
-from callboard.core.notes.starts import take_leave
-from callboard.core.notes.stops import order_stop, stopped
-from callboard.core.notes.values import Change, InLine, Put
 from callboard.core.records import JobState, KeyLimit, KeyRow, OutcomeKind
 
 S = JobState
@@ -44,14 +44,14 @@ def as_the_version_before(patch: pytest.MonkeyPatch) -> None:
 
 def test_nothing_of_a_stopped_key_starts_until_its_time_whoever_leads(rig: Rig):
     rig.store.set_key("k", KeyLimit(3))
-    elsewhere = job("e", queue="other", gate=pack_about(About("other", ("k",))))
+    elsewhere = job("e", queue="other", gate=pack_about(KeySpec("other", ("k",))))
     rig.store.push([*limited(*"abcd"), elsewhere, *limited("free", keys=("another",), priority=-1)])
     leader = Leader(rig)
     leader.settle()
     runs, given = rig.get(session := rig.node(), 2)
-    assert take_leave(rig.store, [runs]).free
+    assert take_permits(rig.store, [runs]).free
     stop(rig, for_s=600)
-    assert take_leave(rig.store, [given]).refused, "at once, before any leader has heard of it"
+    assert take_permits(rig.store, [given]).refused, "at once, before any leader has heard of it"
     rig.succeed(session, given, OutcomeKind.SNOOZED, delay_s=AGAIN_S)
     rig.succeed(session, runs)
     assert leader.settle() == Leader(rig).settle() == 0
@@ -79,7 +79,7 @@ def test_a_family_is_stopped_whatever_numbers_its_keys_have(rig: Rig):
     leader = Leader(rig)
     assert leader.settle() == 2
     assert numbers(rig) == given
-    assert start(rig, "account:3").text == "it stays stopped with its family account:*"
+    assert start(rig, "account:3").text == "it stays stopped with its key prefix account:*"
     assert start(rig, "account:*").count == 1
     assert leader.settle() == 4
     assert list(stopped(rig.store)) == ["account:1"]
@@ -175,13 +175,13 @@ def test_a_leader_without_jobs_ends_a_stop_and_leaves_no_note(rig: Rig):
     rig.clock.advance(61)
     assert stopped(rig.store) == {}
     leader.settle()
-    assert rig.store.notes([InLine(notes.STOP), InLine(notes.LIMIT)]).notes == ((), ())
+    assert rig.store.notes([InList(notes.STOP), InList(notes.LIMIT)]).notes == ((), ())
 
 
 def test_a_stop_that_cannot_be_read_holds_and_a_past_one_is_refused(rig: Rig):
     rig.store.note([Change([Put(notes.STOP, "k", b"\xc1")])])
     rig.store.push(limited("a"))
     assert Leader(rig).settle() == 0
-    assert stopped(rig.store)["k"].reason == "its note can't be read"
+    assert stopped(rig.store)["k"].reason == "its stored entry can't be read"
     with pytest.raises(InvalidArgument, match="would have ended"):
         stop(rig, for_s=-5)

@@ -13,21 +13,21 @@ from test_store_gates import Leader, line_of
 from test_store_gates_stops import stop
 
 from callboard.core.codec import encode
-from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.kv.start_permits import hand_over, take_permits
 from callboard.core.limits.handover import Handover
-from callboard.core.limits.lines import KEY
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.permits import AGAIN_S, SUCCESSOR, USED
-from callboard.core.notes.starts import hand_over, take_leave
+from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import JobState, KeyLimit, NewJob, OutcomeKind, TakenJob
-from callboard.reads.keyuses import key_uses
-from callboard.reads.reasons import reason_of
+from callboard.reads.key_usage import key_uses
+from callboard.why import reason_of
 
 S = JobState
 NAMES = "abcdefghij"
 
 
 def patient(*job_ids: str, keys: tuple[str, ...] = ("k",), tenant: str | None = None, **options: Any) -> list[NewJob]:
-    about = pack_about(About("q", keys, tenant and Tenant(tenant), 0, may_wait=True))
+    about = pack_about(KeySpec("q", keys, tenant and Tenant(tenant), 0, may_wait=True))
     return [job(job_id, gate=about, **options) for job_id in job_ids]
 
 
@@ -64,7 +64,7 @@ class Busy:
         self.rig.succeed(self.session, self.runs[job_id])
 
     def leave(self, job_id: str) -> str:
-        leave = take_leave(self.rig.store, [self.runs[job_id]])
+        leave = take_permits(self.rig.store, [self.runs[job_id]])
         return "starts" if leave.free else "waits" if leave.successors else "goes back"
 
 
@@ -141,7 +141,7 @@ def test_a_handover_is_told_though_its_notes_are_written_meanwhile(rig: Rig):
 def test_who_has_waited_in_vain_is_first_in_its_line_and_gets_no_successors(rig: Rig):
     busy = Busy(rig)
     late = [busy.runs[one] for one in "ef"]
-    assert len(take_leave(rig.store, late, {one.token for one in late}).refused) == 2
+    assert len(take_permits(rig.store, late, {one.token for one in late}).refused) == 2
     for one in late:
         rig.succeed(busy.session, one, OutcomeKind.SNOOZED, delay_s=AGAIN_S)
     assert busy.leader.settle() == 0
@@ -202,8 +202,8 @@ def test_a_key_has_no_successors(rig: Rig, where: str):
 
 
 @pytest.mark.parametrize("other", [
-    job("x", gate=pack_about(About("q", ("k",)))),
-    job("x", gate=pack_about(About("q", ("k",), Tenant("small")))),
+    job("x", gate=pack_about(KeySpec("q", ("k",)))),
+    job("x", gate=pack_about(KeySpec("q", ("k",), Tenant("small")))),
     *patient("x", keys=("a key", "k")),
 ], ids=["in their line", "of a tenant", "with two keys"])
 def test_who_can_be_no_successor_is_not_overtaken_for_ever(rig: Rig, other: NewJob):
@@ -227,7 +227,7 @@ def test_why_names_the_key_that_a_successor_waits_for(rig: Rig):
     Busy(rig)
     client = SimpleNamespace(store=rig.store, living=rig.store.sessions)
     holder, successor = (reason_of(client, rig.store.job(job_id)) for job_id in "ce")
-    assert "sent ahead of key k, and starts when a job that holds that key ends" in successor.sentence
+    assert "prefetched for key k, and starts when a job that holds that key ends" in successor.sentence
     assert "key k" not in holder.sentence
 
 

@@ -15,14 +15,14 @@ from test_store_packs_acts import comparable
 
 from callboard.core.errors import QueueError
 from callboard.core.records import JobState, Outcome, OutcomeKind
-from callboard.core.storing.packs import PACK_MAX_BYTES
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.batches import PACK_MAX_BYTES
+from callboard.core.storage.retention import Retention
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from callboard.core.records import NewPack, TakenJob
+    from callboard.core.records import NewBatch, TakenJob
 
 pytestmark = pytest.mark.slow
 
@@ -57,7 +57,7 @@ class Twins:
 
     def __init__(self, twins: list[Twin], seed: int, *, expires: bool) -> None:
         self.twins, self.rng, self.expires = twins, random.Random(seed), expires
-        self.packs: list[NewPack] = []
+        self.packs: list[NewBatch] = []
         self.ids: list[str] = []
 
     def both(self, act: Callable[[Twin], object]) -> Any:

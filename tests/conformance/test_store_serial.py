@@ -9,19 +9,20 @@ import pytest
 from storekit import BOOM, Rig, ids, job
 from test_store_gates import Leader, limited
 
-from callboard.actors import flows
-from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.actors import workflows
+from callboard.core.kv.start_permits import take_permits
+from callboard.core.kv.turns import job_with_turn
+from callboard.core.kv.values import Change
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.permits import AGAIN_S
-from callboard.core.notes.starts import take_leave
-from callboard.core.notes.turns import job_with_turn
-from callboard.core.notes.values import Change
 from callboard.core.records import JobState, NewJob, OutcomeKind
-from callboard.reads.reasons import reason_of
+from callboard.why import reason_of
 
 
 def serial(*job_ids: str, key: str = "k", keys: tuple[str, ...] = (), tenant: str | None = None,
            may_wait: bool = True, **options: Any) -> list[NewJob]:
-    about = About(options.get("queue", "q"), keys, tenant and Tenant(tenant), options.get("priority", 0), may_wait, key)
+    about = KeySpec(options.get("queue", "q"), keys, tenant and Tenant(tenant), options.get("priority", 0), may_wait,
+                    key)
     return [job(job_id, gate=pack_about(about), **options) for job_id in job_ids]
 
 
@@ -59,7 +60,7 @@ class Cluster:
 
     def allow_batches(self) -> None:
         self.leader.settle()
-        self.leader.gating._gates.serial.spare = {"q": 5}
+        self.leader.gating._admission.serial.spare = {"q": 5}
 
     def why(self, job_id: str):
         store = self.rig.store
@@ -127,7 +128,7 @@ def test_the_end_of_a_purged_job_takes_no_turn_from_a_new_one_with_its_id(rig: R
     rig.store.push(serial("a"))
     rig.store.purge("q")
     rig.store.push(serial("a", "b"))
-    assert flows.advance(rig.store, rig.epoch, 1, gating=cluster.leader.gating).ready == 1
+    assert workflows.advance(rig.store, rig.epoch, 1, gating=cluster.leader.gating).ready == 1
     assert cluster.drain() == "a b"
 
 
@@ -144,14 +145,14 @@ def test_followers_that_return_keep_their_order_across_leaders(rig: Rig, cluster
     for _ in range(2):
         cluster.end(cluster.take())
     assert cluster.take() == "defg"
-    leave = take_leave(rig.store, [cluster.runs[one] for one in "defg"])
+    leave = take_permits(rig.store, [cluster.runs[one] for one in "defg"])
     assert (len(leave.free), [follows for *_, follows in leave.serial]) == (1, ["", "d", "e", "f"])
     assert "which job d has" in cluster.why("f").sentence
     cluster.end("d", OutcomeKind.FAILED, error=BOOM)
     assert job_with_turn(rig.store, "k") == "e"
     for one in "gfe":
         assert cluster.take() == ""
-        assert take_leave(rig.store, [cluster.runs[one]], {cluster.runs[one].token}).refused
+        assert take_permits(rig.store, [cluster.runs[one]], {cluster.runs[one].token}).refused
         cluster.end(one, OutcomeKind.SNOOZED, delay_s=AGAIN_S)
     cluster.elect()
     assert cluster.drain() == "e f g h"

@@ -7,9 +7,13 @@ from typing import TYPE_CHECKING
 import pytest
 from storekit import job
 
-from callboard.control.orders import carry_out
+from callboard.control.commands import carry_out
 from callboard.core.codec import decode, encode
 from callboard.core.errors import NotFound, StoreUnavailable
+from callboard.core.kv import changes, versions
+from callboard.core.kv.changes import CHANGE, KEPT_MS, read_changes, record_leader
+from callboard.core.kv.values import Change, InList, Put
+from callboard.core.kv.versions import VERSION, Started, note_start, versions_of
 from callboard.core.messages import (
     CancelJob,
     DrainNode,
@@ -22,12 +26,8 @@ from callboard.core.messages import (
     SetPaused,
     StopKey,
 )
-from callboard.core.notes import changes, versions
-from callboard.core.notes.changes import CHANGE, KEPT_MS, read_changes, record_leader
-from callboard.core.notes.values import Change, InLine, Put
-from callboard.core.notes.versions import VERSION, Started, note_start, versions_of
+from callboard.core.monitoring.change_text import was_of, words_of
 from callboard.core.records import ScheduleRow
-from callboard.core.watching.changewords import was_of, words_of
 
 if TYPE_CHECKING:
     from storekit import Rig
@@ -50,17 +50,17 @@ def test_an_order_is_kept_with_who_gave_it_and_what_was_before(rig: Rig):
     give(rig, SetKeyLimit("stripe", None, 60, 10.0), SetPaused("q", paused=False), SetLimits("q"), SetHours("q"),
          Scale("q", 1, "n1"), Scale("q", None), by="grace")
     assert told(rig) == [
-        ("ada let stripe have 30 in 10 s", "was not set"), ("ada paused q", ""),
+        ("ada limited the key stripe to 30 in 10 s", "was not set"), ("ada paused q", ""),
         ("ada limited q to 1,000 waiting", "was not set"),
         ("ada set the opening hours of q to 22:00-06:00 Europe/Berlin", "was not set"),
         ("ada set q to 3 slots on each node", "was not set"), ("ada drained n1", ""),
         ("ada paused the cron entry hourly", ""),
-        ("grace let stripe have 60 in 10 s", "was 30 in 10 s, since then"),
+        ("grace limited the key stripe to 60 in 10 s", "was 30 in 10 s, since then"),
         ("grace resumed q", "was paused, since then"),
         ("grace lifted the limits of q", "was 1,000 waiting, since then"),
         ("grace lifted the opening hours of q", "was 22:00-06:00 Europe/Berlin, since then"),
         ("grace set q to 1 slot on n1", "was not set"),
-        ("grace lifted the order to scale q", "")]  # no one order brings back both that it lifted
+        ("grace lifted the slot override of q", "")]  # no one order brings back both that it lifted
 
 
 def test_what_changes_nothing_or_is_refused_is_not_kept(rig: Rig):
@@ -80,7 +80,7 @@ def test_orders_about_single_jobs_are_counted_by_the_minute_and_name_no_job(rig:
     rig.clock.advance(60)
     give(rig, CancelJob("of-eve-4"))
     assert [text for text, _ in told(rig)] == ["ada cancelled 2 jobs", "grace cancelled 1 job", "ada cancelled 1 job"]
-    assert "eve" not in str(rig.store.notes([InLine(CHANGE, "jobs")]).notes)
+    assert "eve" not in str(rig.store.notes([InList(CHANGE, "jobs")]).notes)
 
 
 def test_changes_stay_for_a_week_and_many_of_one_sort_push_out_no_other(rig: Rig, monkeypatch):
@@ -98,7 +98,7 @@ def test_an_order_holds_though_it_can_not_be_kept(rig: Rig, monkeypatch, caplog)
     def away(*_):
         raise StoreUnavailable("gone just then")
 
-    monkeypatch.setattr("callboard.actors.ordered.record", away)
+    monkeypatch.setattr("callboard.actors.audit.record", away)
     give(rig, SetPaused("q", paused=True))
     assert rig.counts().paused
     assert "missing in the list of changes: gone just then" in caplog.text
@@ -106,13 +106,13 @@ def test_an_order_holds_though_it_can_not_be_kept(rig: Rig, monkeypatch, caplog)
 
 def test_what_a_newer_version_wrote_is_read_and_nonsense_is_counted(rig: Rig):
     give(rig, SetPaused("q", paused=True))
-    ((note,),) = rig.store.notes([InLine(CHANGE, "orders")]).notes
+    ((note,),) = rig.store.notes([InList(CHANGE, "orders")]).notes
     newer = encode(["Melt", "q", "bob", {"heat": [1], "queue": "q"}, *decode(note.data)[4:], "more"])
     rig.store.note([Change([Put(CHANGE, "new", newer, "orders", note.place),
                             Put(CHANGE, "ahead", newer, "orders", 1 << 51),
                             Put(CHANGE, note.id, b"\xc1", "orders", note.place)])])
     give(rig, SetPaused("q", paused=False))
-    assert [text for text, _ in told(rig)] == ["bob gave the order Melt for q", "ada resumed q"]
+    assert [text for text, _ in told(rig)] == ["bob ran the admin command Melt for q", "ada resumed q"]
     assert read_changes(rig.store).unreadable == 2
 
 
@@ -147,4 +147,4 @@ def test_a_rollout_is_one_deploy_and_a_restart_is_none(rig: Rig, monkeypatch):
                          ("Version 1 came on a", "was 2, since then")]
     assert {one.node: one.version for one in versions_of(rig.store, list(live.values())).values()} == {
         "a": "1", "b": "2", "c": "2", "d": "2", "e": "2", "m": "7"}
-    assert len(rig.store.notes([InLine(VERSION)]).notes[0]) == len(live) + 2
+    assert len(rig.store.notes([InList(VERSION)]).notes[0]) == len(live) + 2

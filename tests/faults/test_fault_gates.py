@@ -15,10 +15,10 @@ from faultstores import KINDS
 from kit import eventually
 
 import callboard
-from callboard.core.limits.lines import KEY
+from callboard.core.kv.admission import HOLDS
+from callboard.core.kv.values import InList
 from callboard.core.limits.permits import SUCCESSOR
-from callboard.core.notes.gates import HOLDS
-from callboard.core.notes.values import InLine
+from callboard.core.limits.wait_lists import KEY
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120)]
 
@@ -104,7 +104,7 @@ def test_a_limit_holds_while_keys_are_handed_over_whoever_dies(fleet, kind):
         return len(nodes.queue.store.in_line(f"{KEY}three", 10 * LIMIT))
 
     def let_in():
-        return nodes.queue.store.notes([InLine(HOLDS)]).notes[0]
+        return nodes.queue.store.notes([InList(HOLDS)]).notes[0]
 
     def hands_over():
         if in_line() < 10 * LIMIT:

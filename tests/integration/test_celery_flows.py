@@ -13,7 +13,7 @@ from callboard.celery.current import apps
 from callboard.celery.exceptions import TaskRevokedError, Unsupported
 from callboard.celery.result import result_from_tuple
 from callboard.celery.routes import served
-from callboard.core.storing.ids import flow_of
+from callboard.core.storage.ids import flow_of
 
 add = tasks.add.s
 total = tasks.total
@@ -107,7 +107,7 @@ def test_a_whole_is_revoked(queue):
 
 @pytest.mark.usefixtures("queue")
 def test_what_a_workflow_cant_keep_says_so():
-    with pytest.raises(TypeError, match="the body of a chord"):
+    with pytest.raises(TypeError, match="use a chord"):
         group(add(1, 1)).apply_async(link=add(1))
 
 

@@ -12,9 +12,9 @@ from kit import eventually
 import callboard
 from callboard import testing
 from callboard.celery import Celery
+from callboard.cli.celery_apps import disagreement, speaks_of_celery, tell_if_overlooked
 from callboard.config.sources import Config
-from callboard.core.defining.jobspec import JobSpec
-from callboard.runtime.celeryapps import disagreement, speaks_of_celery, tell_if_overlooked
+from callboard.core.definitions.job_spec import JobSpec
 
 WAIT_S = 60
 PROJECT = {
@@ -105,7 +105,7 @@ def test_a_django_project_moves_by_its_imports(place, more, file):
         client.queue.close()
     assert sorted(notes.read_text().split()) == ["asked", "committed", "night"]
     assert (place.folder / "callboard.db").exists() == (file == "callboard.db")
-    assert "none of Celery's: of_a_package" in str(node.events)
+    assert "not Celery settings: of_a_package" in str(node.events)
 
 
 @pytest.mark.slow

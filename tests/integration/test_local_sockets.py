@@ -15,15 +15,15 @@ import pytest
 from controlkit import exactly, receive, serving
 from kit import eventually
 
-from callboard.backends import socket_bells
+from callboard.backends import socket_notifier
 from callboard.backends.local_sockets import PortSockets, door_of
-from callboard.backends.socket_bells import SocketBells
-from callboard.control import server as control_server
+from callboard.backends.socket_notifier import SocketNotifier
 from callboard.control import socket_client, socket_file
 from callboard.control.socket_client import SocketClient
 from callboard.core.cluster.frames import frame
-from callboard.core.cluster.socketmessages import AskJobs, KnownJobs
+from callboard.core.cluster.socket_messages import AskJobs, KnownJobs
 from callboard.core.errors import Unavailable
+from callboard.runtime import control_server
 
 WAIT_S = 20.0
 STRANGERS = {"nothing": b"", "a guess": b"x" * 16, "much": b"x" * 60_000}
@@ -31,9 +31,9 @@ STRANGERS = {"nothing": b"", "a guess": b"x" * 16, "much": b"x" * 60_000}
 
 @pytest.fixture
 def base(monkeypatch, tmp_path):
-    monkeypatch.setattr(socket_bells, "runtime_bases", lambda: iter([tmp_path / "callboard"]))
+    monkeypatch.setattr(socket_notifier, "runtime_bases", lambda: iter([tmp_path / "callboard"]))
     monkeypatch.setattr("callboard.backends.runtime_dir.runtime_bases", lambda: iter([tmp_path / "callboard"]))
-    monkeypatch.setattr(socket_bells, "local_sockets", PortSockets())
+    monkeypatch.setattr(socket_notifier, "local_sockets", PortSockets())
     monkeypatch.setattr(selectors, "DefaultSelector", selectors.SelectSelector)  # Windows has no other
     return tmp_path / "callboard"
 
@@ -41,7 +41,7 @@ def base(monkeypatch, tmp_path):
 @pytest.fixture
 def bells(base):
     del base
-    one = SocketBells("subject")
+    one = SocketNotifier("subject")
     yield one
     one.close()
 
@@ -54,7 +54,7 @@ def test_who_listens_is_woken_also_by_a_topic_that_came_later(bells):
     for topic in ("leader", "nodes"):
         heard = threading.Event()
         bells.listen(topic, heard.set)
-        SocketBells("subject").ring(topic)
+        SocketNotifier("subject").ring(topic)
         assert heard.wait(WAIT_S / 4), "sooner than the next look"
 
 
@@ -89,7 +89,7 @@ def test_what_a_killed_process_left_is_removed(base, bells, left):
     if left == "half a file":
         os.utime(dead, (0, 0))
     os.utime(file, (0, 0))  # the machine has slept
-    SocketBells("subject").listen("nodes", lambda: None).close()
+    SocketNotifier("subject").listen("nodes", lambda: None).close()
     assert not dead.exists()
     assert file.exists()
 
@@ -105,7 +105,7 @@ def test_a_ring_removes_what_makes_no_sense(base, bells):
 
 
 def test_what_a_cleaner_removed_comes_back(base, bells, monkeypatch):
-    monkeypatch.setattr(socket_bells, "LOOK_S", 0.05)
+    monkeypatch.setattr(socket_notifier, "LOOK_S", 0.05)
     heard = threading.Semaphore(0)
     bells.listen("leader", heard.release)
     shutil.rmtree(base)
@@ -186,6 +186,6 @@ def test_a_program_that_got_a_dead_nodes_port_does_not_pass_for_it(control):
                                       f"{door.pid} {door.started}")
         answered = threading.Thread(target=lambda: other.accept()[0].sendall(b"x" * 16))
         answered.start()
-        with pytest.raises(Unavailable, match="is no node of this user"):
+        with pytest.raises(Unavailable, match="is not a node of this user"):
             SocketClient(control.path)
         answered.join()

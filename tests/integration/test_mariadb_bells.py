@@ -17,9 +17,9 @@ from pymysql.err import MySQLError
 from servers.mariadbserver import connect, cut
 from storesteps import claim, node_of
 
-from callboard.backends.bells import Bells
+from callboard.backends.notifier import Notifier
 from callboard.backends.store.sql import open_mariadb
-from callboard.backends.store.sql.mariadb import bells, ears
+from callboard.backends.store.sql.mariadb import listener, notifier
 from callboard.backends.store.sql.mariadb.connection import STATEMENT_TIMEOUT_S, MariadbConnection
 from callboard.core.records import Plan
 
@@ -33,7 +33,7 @@ class NoSockets:
     """Nobody on this machine."""
 
     def __init__(self, _subject: str) -> None:
-        """As SocketBells."""
+        """As SocketNotifier."""
 
     def listen(self, _topic: str, _callback: Any) -> Any:
         return self
@@ -47,7 +47,7 @@ class NoSockets:
 
 @pytest.fixture(autouse=True)
 def _far(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bells, "SocketBells", NoSockets)
+    monkeypatch.setattr(notifier, "SocketNotifier", NoSockets)
 
 
 @pytest.fixture(params=KINDS)
@@ -95,7 +95,7 @@ def test_it_is_heard_soon(two):
         assert ear.hears()
         waits.append(time.monotonic() - began_s)
     print(f"p50 {statistics.median(waits) * 1000:.1f} ms, max {max(waits) * 1000:.1f} ms")  # noqa: T201 - measured
-    assert statistics.median(waits) < ears.LOOKS_S + 0.2
+    assert statistics.median(waits) < listener.LOOKS_S + 0.2
 
 
 def test_ones_own_ring_is_heard_once(two):
@@ -194,7 +194,7 @@ def test_a_ring_is_as_old_as_the_server_says(url: str, two, monkeypatch: pytest.
 def test_old_rings_are_forgotten(url: str, two, monkeypatch: pytest.MonkeyPatch):
     one, other = two
     asked(url, "INSERT INTO callboard_bells VALUES ('job-old', 1, 'x', 1)")
-    monkeypatch.setattr(bells, "_TIDY_S", 0.0)
+    monkeypatch.setattr(notifier, "_TIDY_S", 0.0)
     ear = Ear(one, "leader")
     for _ in range(2):  # the second comes after the first one's tidying
         other.ring("leader")
@@ -231,8 +231,8 @@ def test_the_server_waits_longer_than_other_statements_may_take(two, monkeypatch
 
 @pytest.mark.parametrize("kind", ["mariadb"])
 def test_who_rings_need_not_wait_for_who_listens(url: str, two, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(ears, "LIVELY_S", 0.0)
-    monkeypatch.setattr(ears, "LOOKS_S", 3.0)
+    monkeypatch.setattr(listener, "LIVELY_S", 0.0)
+    monkeypatch.setattr(listener, "LOOKS_S", 3.0)
     one, _ = two
     one.listen("leader", lambda: None)
     waits = "SELECT 1 FROM information_schema.processlist WHERE info LIKE 'DO sleep%' OR state = 'User sleep'"
@@ -245,10 +245,11 @@ def test_who_rings_need_not_wait_for_who_listens(url: str, two, monkeypatch: pyt
 @pytest.mark.parametrize("kind", ["mariadb"])
 def test_bells_are_looked_for_where_the_server_cannot_wait(two, monkeypatch: pytest.MonkeyPatch):
     one, other = two
-    known = one._bells._ears._statements
-    monkeypatch.setattr(one._bells._ears, "_statements", {**known, "bells.wait": known["bells.wait"] + " NONSENSE"})
+    known = one._notifier._listener._statements
+    monkeypatch.setattr(one._notifier._listener, "_statements",
+                        {**known, "bells.wait": known["bells.wait"] + " NONSENSE"})
     ear = Ear(one, "leader")
-    eventually(lambda: one._bells._ears._polls_until_s, WAIT_S, "it tried")
+    eventually(lambda: one._notifier._listener._polls_until_s, WAIT_S, "it tried")
     for _ in range(3):
         other.ring("leader")
         assert ear.hears()
@@ -263,7 +264,7 @@ def test_a_push_rings_by_itself(two, monkeypatch: pytest.MonkeyPatch):
     ear = Ear(one, "leader")
     one.assign(epoch, Plan())
     one.assign(epoch, Plan())
-    monkeypatch.setattr(other._bells, "_start", lambda: None)
+    monkeypatch.setattr(other._notifier, "_start", lambda: None)
     assert other.push([job("a")]).rang is True
     assert ear.hears()
 
@@ -282,10 +283,10 @@ def test_the_commit_of_a_callers_own_transaction_is_heard(url: str, two, delay_s
 
 
 def test_the_connection_for_rings_is_closed_while_nobody_rings(two, monkeypatch):
-    monkeypatch.setattr(bells, "_REST_S", 0.05)
+    monkeypatch.setattr(notifier, "_REST_S", 0.05)
     one, other = two
-    made, connects = [], one._bells._connect
-    one._bells._connect = lambda answer_s: made.append(connects(answer_s)) or made[-1]
+    made, connects = [], one._notifier._connect
+    one._notifier._connect = lambda answer_s: made.append(connects(answer_s)) or made[-1]
     ear = Ear(other, "nodes")
     for _ in range(2):
         one.ring("nodes")
@@ -296,7 +297,7 @@ def test_the_connection_for_rings_is_closed_while_nobody_rings(two, monkeypatch)
 
 def test_a_bell_that_is_closed_before_the_server_answers_leaves_nothing():
     """Else a program that awaits results for long grows, beside a busy server."""
-    heard = ears.Ears(None, {}, Bells("test-bells"), "me", callers=False)
+    heard = listener.Listener(None, {}, Notifier("test-bells"), "me", callers=False)
     topic = Topic("job-1")
     alive = weakref.ref(topic)
     heard.know([topic], [])

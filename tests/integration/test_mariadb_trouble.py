@@ -19,7 +19,7 @@ from callboard.backends.store.sql import open_mariadb
 from callboard.backends.store.sql.mariadb.connection import IDLE_TRANSACTION_S, LOCK_WAIT_S, READ_TIMEOUT_S
 from callboard.core.errors import PushOutcomeUnknown, StoreUnavailable
 from callboard.core.records import Held, JobState, Outcome, OutcomeKind
-from callboard.core.storing.packs import place_of
+from callboard.core.storage.batches import place_of
 
 WAIT_S = 30.0
 
@@ -173,7 +173,7 @@ def test_a_row_that_is_locked_for_too_long_is_told_in_time(url: str, store):
         cursor.execute("START TRANSACTION")
         cursor.execute("SELECT * FROM callboard_store FOR UPDATE")
         began_s = time.monotonic()
-        with pytest.raises(StoreUnavailable, match="in the way"):
+        with pytest.raises(StoreUnavailable, match="conflict with another transaction"):
             store.begin_term(claim())
         assert time.monotonic() - began_s < 5 * LOCK_WAIT_S + 5
         cursor.execute("ROLLBACK")

@@ -15,7 +15,7 @@ from storesteps import claim, finish_all, node_of, plan
 
 from callboard.backends.store.sql import SqlStoreOptions, open_mariadb
 from callboard.core.errors import InvalidArgument, QueueFull
-from callboard.core.notes.values import Put
+from callboard.core.kv.values import Put
 from callboard.core.records import JobState
 
 
@@ -235,7 +235,7 @@ def test_a_connection_in_no_transaction_is_refused(url, store):
 
 def test_what_is_no_connection_to_this_database_is_refused(store):
     for other in (object(), "x", sqlite3.connect(":memory:")):
-        with pytest.raises(InvalidArgument, match="no connection"):
+        with pytest.raises(InvalidArgument, match="not a connection"):
             store.push([job("a")], connection=other)
     with database() as elsewhere:
         asked(elsewhere, "UPDATE callboard_store SET store_id = 'another'")

@@ -12,11 +12,11 @@ from controlkit import serving
 from kit import eventually
 
 import callboard
-from callboard.control.orders import this_user
+from callboard.control.commands import this_user
 from callboard.control.socket_client import SocketClient
 from callboard.core.cluster.frames import frame
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
-from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.messages import ORDERS, AskStatus, Done, OrderGiven, RetryJobs, encode_message
 from callboard.core.records import NewJob, ScheduleRow
 from callboard.messages import PushJobs, SetPaused
@@ -72,7 +72,7 @@ def fill(client):
     store, body = client.store, b"\x81\xa1a\x80"
     store.push([NewJob("waits", "boom", "waiting", body), NewJob("to-purge", "boom", "later", body)])
     store.push([NewJob(job_id, "boom", "emails", body, max_attempts=1) for job_id in ("to-retry", "to-forget")])
-    store.push([NewJob(f"of-{name}", "boom", "shared", body, gate=pack_about(About("shared", (), Tenant(name))))
+    store.push([NewJob(f"of-{name}", "boom", "shared", body, gate=pack_about(KeySpec("shared", (), Tenant(name))))
                 for name in ("acme", "globex")])
     hourly = NewJob("hourly", "boom", "later", body)
     store.put_schedule(ScheduleRow("hourly", "0 0 29 2 *", "UTC", "skip", 60.0, hourly, 0))
@@ -163,7 +163,7 @@ def test_what_is_refused_leaves_no_event(place, node):
     client = place.client
     with pytest.raises(NotFound):
         client.failed.retry("nobody")
-    with pytest.raises(InvalidArgument, match="no order; those are Scale"):
+    with pytest.raises(InvalidArgument, match="not an admin command; expected one of Scale"):
         client.order(PushJobs(()))
     with pytest.raises(InvalidArgument, match="max_depth"):
         client.limit("later", max_depth=0)

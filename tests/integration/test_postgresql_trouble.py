@@ -19,9 +19,9 @@ from sqlitekit import job, lead, node, outcome, run
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql import SqlStoreOptions, open_postgresql, pool
 from callboard.backends.store.sql.dialect import Fence
-from callboard.backends.store.sql.postgresql import upkeep
-from callboard.backends.store.sql.postgresql.connection import PostgresqlConnection
+from callboard.backends.store.sql.postgresql import vacuum_check
 from callboard.backends.store.sql.postgresql.errors import translate
+from callboard.backends.store.sql.postgresql.pipeline import Pipeline
 from callboard.core.errors import (
     InvalidArgument,
     PushOutcomeUnknown,
@@ -246,15 +246,13 @@ def test_nor_does_one_that_stands_still_between_two_statements_on_their_way(url,
     epoch, session = lead(store), node(store)
     store.push([job("a")])
     entered, go_on, failed = threading.Event(), threading.Event(), []
-    sent, begun = PostgresqlConnection._send, []
+    enqueue = Pipeline._enqueue
 
-    def stand_still(self, calls):
-        cursors = sent(self, calls)
-        begun.append(calls)
-        if len(begun) == (1 if place == "as it begins" else 2):
+    def stand_still(self, request, commands):
+        enqueue(self, request, commands)
+        if len(commands) >= 3 if place == "as it begins" else request.signature[0] == "COMMIT":
             entered.set()
             go_on.wait(WAIT_S)
-        return cursors
 
     def assign():
         try:
@@ -262,7 +260,7 @@ def test_nor_does_one_that_stands_still_between_two_statements_on_their_way(url,
         except (StaleEpoch, StoreUnavailable) as error:
             failed.append(error)
 
-    monkeypatch.setattr(PostgresqlConnection, "_send", stand_still)
+    monkeypatch.setattr(Pipeline, "_enqueue", stand_still)
     thread = threading.Thread(target=assign)
     thread.start()
     assert entered.wait(WAIT_S)
@@ -331,8 +329,8 @@ def test_as_a_server_says_it_that_is_full(said):
 
 
 def test_a_transaction_that_stays_open_for_long_is_warned_of_once(url, store, monkeypatch, caplog):
-    monkeypatch.setattr(upkeep, "OLD_S", 0.0)
-    monkeypatch.setattr(upkeep, "EVERY_S", 0.0)
+    monkeypatch.setattr(vacuum_check, "OLD_S", 0.0)
+    monkeypatch.setattr(vacuum_check, "EVERY_S", 0.0)
     epoch = lead(store)
     with psycopg.connect(url, application_name="a report") as other:
         pid = other.info.backend_pid
@@ -345,14 +343,14 @@ def test_a_transaction_that_stays_open_for_long_is_warned_of_once(url, store, mo
 
 
 def test_dead_rows_that_pile_up_are_warned_of(url, store, monkeypatch, caplog):
-    monkeypatch.setattr(upkeep, "DEAD_MAX", 10)
+    monkeypatch.setattr(vacuum_check, "DEAD_MAX", 10)
     epoch = lead(store)
     edit(url, "ALTER TABLE callboard_waits SET (autovacuum_enabled = off)")
     store.push([job(f"a{part}") for part in range(20)])
     edit(url, *["UPDATE callboard_waits SET place = place + 1"] * 3)
 
     def warned():
-        monkeypatch.setattr(upkeep, "EVERY_S", 0.0)
+        monkeypatch.setattr(vacuum_check, "EVERY_S", 0.0)
         store.prune(epoch, 10)
         return any("dead rows" in record.getMessage() for record in caplog.records)
 

@@ -20,14 +20,15 @@ from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql import SqlStoreOptions, open_mariadb, open_postgresql, open_sqlite
 from callboard.backends.store.sql.mariadb.caller_transaction import CallerConnection
 from callboard.backends.store.sql.postgresql.connection import PostgresqlConnection
+from callboard.backends.store.sql.postgresql.pipeline import Pipeline
 from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, SchemaTooNew, StoreUnavailable
-from callboard.core.leading.due import DUE_TOPIC
-from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.leader.due import DUE_TOPIC
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.records import JobState, NewJob, Plan, QueueLimits, TermClaim
 
 WAIT_S = 20.0
 BOUND = 6
-KEYED = pack_about(About("q", keys=("k",)))
+KEYED = pack_about(KeySpec("q", keys=("k",)))
 
 
 def job(job_id, **options):
@@ -59,7 +60,7 @@ def caller(url, store):
 
 @pytest.fixture
 def sent(monkeypatch):
-    """The first words of the statements that go through psycopg's cursors."""
+    """The first words of the statements that go through psycopg's cursors or our pipeline."""
     found, execute = [], psycopg.Cursor.execute
 
     def note(self, query, *more, **named):
@@ -67,6 +68,9 @@ def sent(monkeypatch):
         return execute(self, query, *more, **named)
 
     monkeypatch.setattr(psycopg.Cursor, "execute", note)
+    encode = Pipeline.encode
+    monkeypatch.setattr(Pipeline, "encode",
+                        lambda self, calls: found.extend(text.split()[0] for text, _ in calls) or encode(self, calls))
     return found
 
 
@@ -81,7 +85,7 @@ def written(caller, job_id):
 
 @pytest.mark.parametrize("options", [
     {}, {"priority": 3}, {"delay_s": 60.0}, {"max_attempts": 7}, {"gate": KEYED}, {"gate": KEYED, "delay_s": 60.0},
-    {"gate": pack_about(About("q", tenant=Tenant("\u00e4 b")))}], ids="-".join)
+    {"gate": pack_about(KeySpec("q", tenant=Tenant("\u00e4 b")))}], ids="-".join)
 def test_postgresql_takes_one_statement_and_writes_the_same(store, caller, sent, options):
     assert store.push([job("within", **options)], connection=caller).new == 1
     assert sent == ["SAVEPOINT", "WITH", "RELEASE"]

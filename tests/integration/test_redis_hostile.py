@@ -12,13 +12,13 @@ import redis
 from servers import shared
 
 from callboard.backends.store.redis import open_redis, rows
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.errors import CodecError, QueueError, StoreError
 from callboard.core.records import (
     Assignment,
-    Front,
     Held,
     JobState,
+    ListHead,
     NewJob,
     NodeInfo,
     Outcome,
@@ -28,7 +28,7 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
-from callboard.core.storing.lines import LATER
+from callboard.core.storage.wait_lists import LATER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -195,7 +195,7 @@ def test_what_a_failed_job_said_hides_no_other_where_it_is_garbage(scene: Scene)
     assert {one.id for one in scene.store.jobs(JobState.FAILED, None, 10)} == {"a", "b"}
     scene.push("c")
     scene.enemy.hset(scene.key("packs"), "a", b"garbage")
-    with pytest.raises(StoreError, match=r"the pack of job 'a' .* can't be read"):
+    with pytest.raises(StoreError, match=r"the batch of job 'a' .* can't be read"):
         scene.store.job("a")
     assert {one.id for one in scene.store.jobs(JobState.FAILED, None, 10)} == {"b"}
 
@@ -238,7 +238,7 @@ def test_a_delayed_pack_of_garbage_fails_and_the_others_become_ready(scene: Scen
 def test_a_pack_of_garbage_hides_none_behind_it_in_a_line(scene: Scene):
     scene.push("bad", "b", "c", delay_s=900.0)
     scene.enemy.hset(scene.key("packs"), "bad", b"garbage")
-    assert [one.id for one in scene.store.lines([Front(LATER, 1)]).fronts[0]] == ["b"]
+    assert [one.id for one in scene.store.lines([ListHead(LATER, 1)]).fronts[0]] == ["b"]
     assert [one.id for one in scene.store.in_order(JobState.DELAYED, None, 10).jobs] == ["b", "c"]
 
 
@@ -325,7 +325,7 @@ def test_an_answer_of_another_program_is_a_store_error(scene: Scene, monkeypatch
         with pytest.raises((StoreError, CodecError)):
             scene.store.counts()
         if not isinstance(answer, int):  # as a lone job's push answers
-            with pytest.raises(StoreError, match="not an answer of ours"):
+            with pytest.raises(StoreError, match="unexpected reply from the script"):
                 scene.push("b")
 
 

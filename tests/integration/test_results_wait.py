@@ -10,8 +10,9 @@ import pytest
 
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.memory import MemoryStore
-from callboard.core.errorrecord import encode_error
+from callboard.core.error_record import encode_error
 from callboard.core.errors import InvalidArgument, JobFailed, NotFound, ResultLost, ResultTimeout
+from callboard.core.execution.result import encode_result, lost_result
 from callboard.core.records import (
     Assignment,
     ErrorRecord,
@@ -25,7 +26,6 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
-from callboard.core.running.result import encode_result, lost_result
 from callboard.reads.async_results import await_result
 from callboard.reads.results import wait_result
 
@@ -116,7 +116,7 @@ def test_who_is_cancelled_while_it_begins_to_listen_leaves_no_bell(bench):
 
     bench.store.listen = slow
     asyncio.run(give_up())  # its threads have ended then
-    assert bench.store._bells.topics() == set()
+    assert bench.store._notifier.topics() == set()
 
 
 @both
@@ -132,7 +132,7 @@ def test_a_job_that_does_not_end_in_time(bench, wait):
 def test_a_job_that_failed_says_why_in_text(bench, wait):
     bench.push("j")
     bench.run(OutcomeKind.FAILED, error=encode_error(ErrorRecord("ValueError", "no such order", "Traceback ...")))
-    with pytest.raises(JobFailed, match="failed for good: ValueError: no such order") as found:
+    with pytest.raises(JobFailed, match="failed permanently: ValueError: no such order") as found:
         wait(bench.store, "j", 0)
     assert (found.value.kind, found.value.traceback, found.value.job) == ("ValueError", "Traceback ...", "j")
 
@@ -147,7 +147,7 @@ def test_a_cancelled_job(bench):
 def test_a_damaged_error_is_no_reason_to_hide_the_failure(bench):
     bench.push("j")
     bench.run(OutcomeKind.FAILED, error=b"\xc1")
-    with pytest.raises(JobFailed, match="failed for good"):
+    with pytest.raises(JobFailed, match="failed permanently"):
         wait_result(bench.store, "j", 0)
 
 

@@ -18,8 +18,8 @@ from clikit import JOBS, Place, queue_of
 from kit import eventually
 
 from callboard.cli.main import run
+from callboard.core.execution.result import decode_result
 from callboard.core.records import JobState, NewJob
-from callboard.core.running.result import decode_result
 
 OLD_JOBS = JOBS + """
 @callboard.job(version="1")
@@ -199,7 +199,8 @@ for job in (shop.invoice.bind(1, language="en"), shop.bill.bind(1), shop.Letter(
             shop.decorated.bind(1, language="en"), shop.dated.bind(datetime.date(2026, 1, 2))):
     print(queue.push(job))
 """
-NEEDS = {"invoice": "takes argument language", "bill": "is content with order", "Letter": "takes argument copies",
+NEEDS = {"invoice": "takes argument language", "bill": "can be called with order",
+         "Letter": "takes argument copies",
          "decorated": "takes argument language", "dated": "reads argument day as date"}
 
 

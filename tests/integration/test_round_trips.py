@@ -20,11 +20,12 @@ from callboard.backends.cluster.redis import open_redis_cluster
 from callboard.backends.cluster.server.mariadb import MariadbCluster
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql import open_mariadb, open_postgresql
-from callboard.core.errorrecord import encode_error
-from callboard.core.leading.shelves import shelf_line
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.error_record import encode_error
+from callboard.core.leader.unroutable import unroutable_list
+from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import (
     Assignment,
+    DirectDispatch,
     ErrorRecord,
     Held,
     JobState,
@@ -35,8 +36,7 @@ from callboard.core.records import (
     Plan,
     PoolReport,
     QueueShare,
-    ShelfAssignment,
-    StandingOrder,
+    RerouteAssignment,
     TermClaim,
 )
 
@@ -150,13 +150,13 @@ def test_jobs_are_pushed(counted):
 @pytest.mark.parametrize("proxied", ["postgresql"], indirect=True)
 def test_a_single_job_takes_one(counted):
     counted.push(1)
-    for settings in ({}, {"delay_s": 9.0}, {"gate": pack_about(About("q", keys=("k",)))}):
+    for settings in ({}, {"delay_s": 9.0}, {"gate": pack_about(KeySpec("q", keys=("k",)))}):
         assert counted.count(lambda settings=settings: counted.push(1, **settings)) == 1
 
 
 def test_a_lone_job_is_given_away_by_its_push(counted):
     """By a standing order, whose locks and looks go with what writes the job."""
-    order = StandingOrder(counted.sessions[0], "p", "q", 10)
+    order = DirectDispatch(counted.sessions[0], "p", "q", 10)
     with closing(OPEN[counted.kind](counted.url)) as node, closing(node.hear(order.session, "p", lambda _job: None)):
         counted.store.assign(counted.epoch, Plan())
         assert counted.store.assign(counted.epoch, Plan(standing=(order,))).idle
@@ -221,12 +221,12 @@ def test_jobs_from_shelves(counted):
         counted.push(4, queue)
         counted.store.assign(counted.epoch, Plan((Assignment(counted.sessions[0], "p", queue, 4),)))
         taken = counted.store.take(counted.sessions[0], ("q", "r"))
-        outcomes = [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.NOT_KNOWN, shelf=shelf_line(queue, name))
+        outcomes = [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.NOT_KNOWN, shelf=unroutable_list(queue, name))
                     for one in taken]
         assert counted.count(lambda outcomes=outcomes: counted.store.finish(counted.sessions[0], outcomes)) <= 2
     found = []
     assert counted.count(lambda: found.append(counted.store.shelves())) == 1 + 3
-    plan = Plan(shelved=tuple(ShelfAssignment(session, "p", shelf.queue, shelf.line, 2)
+    plan = Plan(shelved=tuple(RerouteAssignment(session, "p", shelf.queue, shelf.line, 2)
                               for shelf in found[0].shelves for session in counted.sessions))
     receipts = []
     assert counted.count(lambda: receipts.append(counted.store.assign(counted.epoch, plan))) <= 2
@@ -289,7 +289,7 @@ def proxied_cluster(request) -> Iterator[tuple[Any, Proxy]]:
     with (shared.redis_database() if kind == "redis" else shared.database(kind, lambda _url: None) as url,
           closing(Proxy(urlsplit(url).port)) as proxy, closing(CLUSTERS[kind](through(url, proxy.port))) as cluster):
         if kind == "mariadb":  # on a connection of their own, at a time of their own
-            cluster._acts._bells.ring = lambda _topic: None
+            cluster._acts._notifier.ring = lambda _topic: None
         yield cluster, proxy
 
 

@@ -11,13 +11,13 @@ import pytest
 from changekit import DAY, Earlier, a_bad_night
 from webkit import EVIL, Board, without_nodes
 
-from callboard.control.orders import carry_out
+from callboard.control.commands import carry_out
+from callboard.core.kv.changes import CHANGE, read_changes
+from callboard.core.kv.values import Change, Put
+from callboard.core.kv.versions import Started, note_start
 from callboard.core.messages import Scale, SetKeyLimit
-from callboard.core.notes.changes import CHANGE, read_changes
-from callboard.core.notes.values import Change, Put
-from callboard.core.notes.versions import Started, note_start
 from callboard.core.records import KeyLimit
-from callboard.web.look import Times
+from callboard.web.page_context import Times
 
 BEGAN = "At {}, charge began to fail: 3 minutes after version 2.14.0 came."
 
@@ -66,7 +66,7 @@ def test_it_tells_what_broke_and_what_came_before(board, now):
     told = ["% against yesterday", "0.4 s yesterday", "grows by 330 a minute", "mail_receipt and import_rows",
             "as yesterday", "Version 2.14.0 came on pg-1 was 2.13.2, since",
             "3 minutes before it began. Only jobs that ran there fail.",
-            "grace let stripe have 60 in 10 s was 30 in 10 s, since", "pg-2 leads pg-1 led, since"]
+            "grace limited the key stripe to 60 in 10 s was 30 in 10 s, since", "pg-2 leads pg-1 led, since"]
     assert re.search(".*".join(map(re.escape, told)), text), text
     assert page.count('class="ghost"') == 4
 
@@ -80,7 +80,7 @@ def test_each_span_comes_to_the_same_minute_and_a_calm_one_says_so(board, now):
     assert "dotted: the week before" in board.page("changes", span="week")
     assert headline(board, at=(now - 30) * 60_000) == f"At {clock(now - 30)}, nothing began to go wrong."
     old = board.page("changes", at=(now - 3 * DAY) * 60_000, span="hour")
-    assert "No node has noted how it was" in old
+    assert "No node recorded statistics for" in old
     assert "Version 2.13.2 came" in read(old)
     assert ">Hour<" not in old
 
@@ -99,7 +99,7 @@ def test_a_limit_is_set_back_once_and_by_who_may(board, url):
     assert reader.give(**sent, sure="yes").status_code == 403
     assert board.give(**sent, sure="yes").status_code == 303
     assert [row.limit for row in board.client.store.key_limits()] == [KeyLimit(None, 30, 10.0)]
-    assert "ada let stripe have 30 in 10 s was 60 in 10 s" in read(board.page("changes"))
+    assert "ada limited the key stripe to 30 in 10 s was 60 in 10 s" in read(board.page("changes"))
     board.client.limit_key("stripe", running=1)
     late = board.give(**sent, sure="yes")
     assert (late.status_code, "no longer as that change left it" in late.text) == (409, True)

@@ -9,10 +9,10 @@ import pytest
 from pasts import keys_minute, write
 from webkit import EVIL, Board, body, without_nodes
 
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.monitoring.key_rates import key_pace
+from callboard.core.monitoring.rollups import KeyUse, Rollup
 from callboard.core.records import KeyLimit, NewJob
-from callboard.core.watching.keypace import key_pace
-from callboard.core.watching.stretches import KeyUse, Stretch
 
 ODD = '<b onclick="evil()">&'
 
@@ -23,7 +23,7 @@ def url(monkeypatch):
 
 
 def call(board, key, jobs, name="charge", queue="pay"):
-    gate = pack_about(About(queue, (key,)))
+    gate = pack_about(KeySpec(queue, (key,)))
     store = board.client.store
     first = sum(one.delayed for one in store.counts())
     store.push([NewJob(f"j{first + n}", name, queue, body(), gate=gate) for n in range(jobs)])
@@ -92,7 +92,7 @@ def test_a_stop_is_put_off_and_ended_and_each_can_be_taken_back(board):
 
 
 def test_other_numbers_can_be_taken_back(board):
-    for key, had in (("stripe", "3 at once"), ("account:*", "no numbers of its own")):
+    for key, had in (("stripe", "3 at once"), ("account:*", "no limit of its own")):
         before = board.client.store.key_limits()
         page = press(board, board.page("work", key=key), "Set", running="1,000", rate="9", per_s="60")
         assert f"{key} has 1,000 at once, 9 in 60 s now; it had {had}." in page
@@ -134,4 +134,4 @@ def test_a_reader_gets_no_buttons_and_nobody_s_words_are_markup(board, url):
 
 def test_the_minutes_of_a_stop_do_not_count_once_a_key_goes_on():
     uses = [*(KeyUse(0, 10 * n) for n in range(1, 14)), KeyUse(50, 90), KeyUse(50, 50)]
-    assert key_pace("k", [Stretch(keys={"k": use}) for use in uses]) == (50, 10)
+    assert key_pace("k", [Rollup(keys={"k": use}) for use in uses]) == (50, 10)

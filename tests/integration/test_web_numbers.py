@@ -10,23 +10,23 @@ from kit import eventually
 from numberskit import MadeUp, read
 from webkit import Board, without_nodes
 
-from callboard.actors.minutes import note_waiting
-from callboard.backends.store.sealed import sealed
+from callboard.actors.minute_stats import note_waiting
+from callboard.backends.store.encrypted import sealed
 from callboard.cli.status import _show
-from callboard.cli.topscreen import Place, screen
+from callboard.cli.top_screen import Place, screen
 from callboard.config.settings import NodeSettings
 from callboard.core.codec import SEALED
+from callboard.core.kv import causes
+from callboard.core.kv.stops import order_stop
+from callboard.core.kv.values import ByIds, Change, Move
 from callboard.core.lifecycle import Event
 from callboard.core.messages import MinuteDue, StopKey
-from callboard.core.notes import causes
-from callboard.core.notes.stops import order_stop
-from callboard.core.notes.values import Change, Move, These
+from callboard.core.monitoring.minutes import leaders_minute
 from callboard.core.records import KeyLimit, NewJob
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.storing.payloadkeys import PayloadKeys
-from callboard.core.watching.minutes import leaders_minute
-from callboard.core.workflows.flows import pack_body
-from callboard.runtime.causecounter import CauseCounter
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.payload_keys import PayloadKeys
+from callboard.core.workflows.progress import pack_body
+from callboard.runtime.cause_counter import CauseCounter
 from callboard.runtime.node import Node
 from callboard.web import failed
 from callboard.web.snapshot import Kept, read_snapshot
@@ -70,7 +70,7 @@ def test_jobs_behind_a_limit_of_0_wait_for_a_person(board, node, capsys):
     assert 'href="/work?key=stripe"' in page
     assert re.search(r"All queues 200 .* charges 200 [\d.]+ m?s 0 of 2 stripe lets none run", read(page))
     own = read(board.page("queue", name="charges"))
-    assert re.search(r"200 wait for stripe 200 .* 200 wait for room under stripe \(stopped\) longest: \d", own)
+    assert re.search(r"200 wait for stripe 200 .* 200 wait for the limit of stripe \(stopped\) longest: \d", own)
     assert all(said in text for text in in_terminals(board, capsys))
     note_waiting(node.store)
     (minute,) = node.store.minutes(0, 1 << 40)
@@ -126,7 +126,7 @@ def test_among_many_queues_the_paused_one_is_named_and_the_quiet_one_is_found(bo
     assert wants.endswith("zebra is paused 1 job waits Resume 209 more of these See all")
     assert 'href="/queue?q="' in page
     assert board.page("queue", q="").count('href="/queue?name=') == 231
-    assert read(board.page("queue", q="", stuck="yes"), "h1") == "229 of 231 queues waiting for a person."
+    assert read(board.page("queue", q="", stuck="yes"), "h1") == "229 of 231 queues needing attention."
     assert re.findall(r'href="/queue\?name=([^"]*)', board.page("queue", q="EBR")) == ["zebra"]
     reader = Board(url, "read")
     assert "Resume" not in reader.page()
@@ -195,7 +195,7 @@ def test_a_count_is_sealed_and_that_of_a_leader_without_the_key_is_not_believed(
     groups = failed.Failures().read(keyed, 5, keyed.store_now_ms()).groups
     assert [(one.cause.kind, one.number) for one in groups] == [("TimeoutError", "3"), ("KeyError", "2")]
     causes.keep_counted(keyed, causes.read_counted(plain))
-    assert plain.notes([These("causes", ["failed"])]).notes[0][0].data.startswith(SEALED)
+    assert plain.notes([ByIds("causes", ["failed"])]).notes[0][0].data.startswith(SEALED)
 
 
 def test_the_node_that_leads_counts_each_minute(board, url):

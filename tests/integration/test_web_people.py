@@ -20,14 +20,14 @@ import callboard
 import callboard.web
 from callboard.config.sources import Config
 from callboard.core.body import encode_body
-from callboard.core.errorrecord import encode_error
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.error_record import encode_error
+from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import ErrorRecord, Held, NewJob, Outcome, OutcomeKind, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
 from callboard.web.application import PAGES
-from callboard.web.people import line_of
 from callboard.web.server import WebServer
 from callboard.web.standalone import site_of
+from callboard.web.users import line_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 WIDTHS = (390, 1024, 1440)
@@ -102,7 +102,7 @@ def fill(client):
     for key in ("stripe", LONG):
         client.limit_key(key, running=3)
         store.push([NewJob(f"calls-{key}", f"call_{key}", "emails", encode_body("any", {}, {}),
-                           gate=pack_about(About("emails", (key,))))])
+                           gate=pack_about(KeySpec("emails", (key,))))])
     client.stop_key(LONG, until=600, reason="503 from their side")
     now = store.store_now_ms() // 60_000
     ran = [("emails", "send", 90, 0.1), (LONG, f"{LONG}_job", 9, 30.0, 1, "TimeoutError")]
@@ -195,7 +195,7 @@ def test_a_page_whose_board_is_gone_says_since_when_it_is_old(window, client, mo
     with served(board_of(client, "read")) as url:
         window.open(url)
         window.until(".live", "Live")
-    window.until("#old", "The board does not answer.")
+    window.until("#old", "The dashboard does not answer.")
     assert window.one(".live").text.startswith("Not live since ")
     assert window.run("return document.title").startswith("Not live")
     with served(board_of(client, "read"), url.split("/")[2]):

@@ -9,10 +9,10 @@ from storesteps import claim, node_of, plan
 from webkit import EVIL, Board, without_nodes
 
 from callboard import Workflow, result
-from callboard.actors import flows
-from callboard.core.errorrecord import encode_error
+from callboard.actors import workflows
+from callboard.core.error_record import encode_error
+from callboard.core.execution.result import encode_result
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind
-from callboard.core.running.result import encode_result
 from callboard.web.access import Role
 
 BOOM = encode_error(ErrorRecord(f"E{EVIL}", f"said {EVIL}"))
@@ -41,14 +41,14 @@ class Node:
 
     def run(self, fails=(), returns=42):
         """All that is ready, once; then what comes of it."""
-        flows.settle(self.store, self.epoch, 500)
+        workflows.settle(self.store, self.epoch, 500)
         self.store.assign(self.epoch, plan(self.session, 100, "default"))
         for one in self.store.take(self.session, ["default"]):
             held = Held(one.ref, one.id, one.token)
             outcome = Outcome(held, OutcomeKind.FAILED, error=BOOM) if one.id.partition("~")[2] in fails else (
                 Outcome(held, OutcomeKind.COMPLETED, result=encode_result(returns)))
             self.store.finish(self.session, [outcome])
-        flows.settle(self.store, self.epoch, 500)
+        workflows.settle(self.store, self.epoch, 500)
 
 
 def shop(jobs):
@@ -148,7 +148,7 @@ def test_waiting_jobs_are_apart_from_delayed_ones(board, jobs):
     page = board.page("jobs", q="state:waiting")
     assert re.findall(r"</i>(waiting|delayed) <b>(\d+)</b>", page) == [("waiting", "4"), ("delayed", "1")]
     assert "4 jobs match." in page
-    assert [page.count(f"<td>{what}</td>") for what in ("its steps", "other steps", "room, or its turn")] == [1, 2, 1]
+    assert [page.count(f"<td>{why}</td>") for why in ("its steps", "other steps", "a limit, or its turn")] == [1, 2, 1]
     assert "1 job matches." in board.page("jobs", q="state:delayed")
     assert "<small>3 wait for other steps; 1 waits for one</small>" in board.page("queue", name="default")
     (status,) = board.client.status().queues

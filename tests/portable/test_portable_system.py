@@ -14,15 +14,15 @@ from callboard.backends import system
 from callboard.backends.clock import SystemClock
 from callboard.backends.cluster.sql import SqliteCluster
 from callboard.backends.processes import Processes
-from callboard.backends.socket_bells import SocketBells
+from callboard.backends.socket_notifier import SocketNotifier
 from callboard.backends.store.sql.sqlite.store import open_sqlite
-from callboard.core.cluster.lives import boot_id_of, life_of
+from callboard.core.cluster.process_identity import boot_id_of, life_of
 
 TELLS = """
 import sys
 from callboard.backends import system
 from callboard.backends.processes import Processes
-from callboard.core.cluster.lives import boot_id_of
+from callboard.core.cluster.process_identity import boot_id_of
 ballast = b"x" * (100 << 20)
 print(system.boot_id(), system.boot_ns(), boot_id_of("ab12", Processes().own()), flush=True)
 sys.stdin.read()
@@ -71,7 +71,7 @@ def test_two_spellings_of_a_file_are_one_store(tmp_path):
 
 
 def test_a_bell_is_heard(tmp_path):
-    with closing(SocketBells(str(tmp_path))) as ours, closing(SocketBells(str(tmp_path))) as theirs:
+    with closing(SocketNotifier(str(tmp_path))) as ours, closing(SocketNotifier(str(tmp_path))) as theirs:
         rung = threading.Event()
         ours.listen("due", rung.set)
         theirs.ring("due")

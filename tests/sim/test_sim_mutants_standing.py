@@ -4,30 +4,31 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.takes import Takes
-from callboard.backends.store.memory import base, leader, standing
+from callboard.actors.fetcher import Fetcher
+from callboard.backends.store.memory import base, direct_dispatch, leader
 from callboard.backends.store.memory.table import Table
 
 
 def an_order_outlives_its_epoch(patch):
-    begin_term = leader.LeaderActs.begin_term
+    begin_term = leader.LeaderOperations.begin_term
 
     def still_waiting(self, claim):
         waiting, epoch = self._table.waiting, begin_term(self, claim)
         self._table.waiting = waiting
         return epoch
 
-    patch(standing, "_in_force", lambda table, _epoch: table.waiting)
-    patch(leader.LeaderActs, "begin_term", still_waiting)
+    patch(direct_dispatch, "_in_force", lambda table, _epoch: table.waiting)
+    patch(leader.LeaderOperations, "begin_term", still_waiting)
 
 
 def a_job_overtakes_one_that_is_ready(patch):
-    patch(standing, "_in_force", lambda table, epoch: table.epoch == epoch)  # else a ring for that one ends the order
-    patch(standing, "_overtakes", lambda *_: False)
+    patch(direct_dispatch, "_in_force", lambda table,
+          epoch: table.epoch == epoch)  # else a ring for that one ends the order
+    patch(direct_dispatch, "_overtakes", lambda *_: False)
 
 
 def a_silent_node_is_given_jobs(patch):
-    patch(standing, "beats", lambda *_: True)
+    patch(direct_dispatch, "beats", lambda *_: True)
 
 
 def pauses_and_drains_do_not_count(patch):
@@ -44,13 +45,13 @@ def what_waits_for_others_is_given(patch):
 
 
 def a_late_ring_starts_a_job_again(patch):
-    call = Takes._call
+    call = Fetcher._call
 
     def forgetful(self, *args):
         call(self, *args)
         self._healed.clear()
 
-    patch(Takes, "_call", forgetful)
+    patch(Fetcher, "_call", forgetful)
 
 
 MUTANTS = (

@@ -11,11 +11,11 @@ import pytest
 import callboard
 from callboard import Tenant, Unique, Workflow, result
 from callboard.core.body import read_body
-from callboard.core.cluster.socketmessages import KnownJobs
-from callboard.core.limits.gatewords import unpack_about
+from callboard.core.cluster.socket_messages import KnownJobs
+from callboard.core.limits.key_spec import unpack_about
 from callboard.core.messages import decode_message, encode_message
 from callboard.core.registry import registry
-from callboard.pushes.pushing import job_of_spec
+from callboard.pushes.job_template import job_of_spec
 from callboard.testing import FakeClock, drain, memory_queue
 
 
@@ -97,7 +97,7 @@ def test_what_no_key_may_be_stays_in_its_family_and_apart_from_others(odd):
 
 
 @pytest.mark.parametrize(("key", "says"), [
-    ("{customer}:{custmer}", "did you mean 'customer'"), ("{customer}{rest}", "no argument"),
+    ("{customer}:{custmer}", "did you mean 'customer'"), ("{customer}{rest}", "not an argument"),
     ("{customer.id}", "nothing else"), ("{customer[0]}", "nothing else"), ("{customer}{", "write two"),
     ("{customer!r}", "nothing else"), ("{customer:>9}", "nothing else"),
 ])

@@ -1,10 +1,11 @@
-"""core/watching/causes.py: failed jobs by what they have in common, as the list changes."""
+"""core/monitoring/causes.py: failed jobs by what they have in common, as the list changes."""
 
 from __future__ import annotations
 
-from callboard.core.errorrecord import encode_error
-from callboard.core.records import ErrorRecord, JobRecord, JobState, Token
-from callboard.core.watching.causes import (
+import pytest
+
+from callboard.core.error_record import encode_error
+from callboard.core.monitoring.causes import (
     CAUSES_MAX,
     OTHERS,
     SLICES_MAX,
@@ -17,9 +18,10 @@ from callboard.core.watching.causes import (
     own_lines,
     slice_of,
 )
+from callboard.core.records import ErrorRecord, JobRecord, JobState, Token
 
 TRACEBACK = """Traceback (most recent call last):
-  File "/srv/venv/lib/python3.12/site-packages/callboard/core/defining/definition.py", line 95, in call
+  File "/srv/venv/lib/python3.12/site-packages/callboard/core/definitions/definition.py", line 95, in call
     return callee.target(**body.arguments)
   File "/srv/shop/mail.py", line 74, in send
     smtp(to)
@@ -40,6 +42,18 @@ def test_the_cause_is_the_innermost_place_of_the_app_s_own_code():
     assert cause_of("shop.send", error) == Cause("shop.send", "ConnectionRefusedError", "mail.py, send", in_code=True)
     assert [line.strip() for line, own in own_lines(TRACEBACK) if own] == [
         'File "/srv/shop/mail.py", line 74, in send', "smtp(to)"]
+
+
+@pytest.mark.parametrize("other", [
+    r"C:\shop\.venv\Lib\site-packages\httpx\_client.py", r"C:\Program Files\Python312\Lib\smtplib.py",
+    r"C:\uv\cpython-3.12.4-windows-x86_64-none\Lib\http\client.py", r"C:\miniconda3\envs\shop\Lib\smtplib.py",
+    r"C:\src\callboard\core\context.py"])
+@pytest.mark.parametrize("own", [r"C:\shop\mail.py", r"C:\shop\lib\mail.py", "/srv/shop/Lib/mail.py"])
+def test_windows_paths_of_libraries_are_not_the_app_s_own(own, other):
+    traceback = f'  File "{own}", line 74, in send\n  File "{other}", line 255, in connect\n'
+    assert [is_own for _, is_own in own_lines(traceback)] == [True, False]
+    assert cause_of("shop.send", ErrorRecord("OSError", "", traceback)) == Cause(
+        "shop.send", "OSError", "mail.py, send", in_code=True)
 
 
 def test_without_a_traceback_it_is_the_message_without_its_numbers():

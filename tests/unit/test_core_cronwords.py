@@ -1,16 +1,25 @@
-"""core/scheduling/cronwords.py: cron lines as a person says them."""
+"""core/scheduling/cron_description.py: cron lines as a person says them."""
 
 from __future__ import annotations
 
 import pytest
 
 from callboard.core.scheduling.cron import parse
-from callboard.core.scheduling.cronwords import in_words
+from callboard.core.scheduling.cron_description import in_words
 
 
 @pytest.mark.parametrize(("line", "words"), [
     ("* * * * *", "Every minute"),
     ("*/20 * * * *", "Every 20 minutes"),
+    ("*/1 * * * *", "Every minute"),
+    ("*/45 * * * *", "Each hour at :00 and :45"),
+    ("*/20,7 * * * *", "Each hour at :00, :07, :20 and :40"),
+    ("*/7 * * * *", "*/7 * * * *"),
+    ("*/20,1-3 * * * *", "*/20,1-3 * * * *"),
+    ("15 */1 * * *", "Each hour at :15"),
+    ("0 */9 * * *", "At 00:00, 09:00 and 18:00"),
+    ("0 */12,5 * * *", "At 00:00, 05:00 and 12:00"),
+    ("0 0 */2 * *", "0 0 */2 * *"),
     ("5 * * * *", "Each hour at :05"),
     ("0 */6 * * *", "Every 6 hours"),
     ("30 2 * * *", "At 02:30"),

@@ -12,14 +12,14 @@ from hypothesis import strategies as st
 
 import callboard
 from callboard.core.body import read_body
-from callboard.core.defining.fitting import InnerCall, refused
-from callboard.core.defining.needs import in_words, is_need, mark, marks
-from callboard.core.leading.awaited import awaited
-from callboard.core.leading.shelves import DIGEST_CHARS, pack_known, shelf_line, unpack_known
+from callboard.core.definitions.argument_fit import InnerCall, refused
+from callboard.core.definitions.signature_compat import in_words, is_need, mark, marks
+from callboard.core.leader.unroutable import DIGEST_CHARS, pack_known, unpack_known, unroutable_list
+from callboard.core.leader.unroutable_reason import awaited
 from callboard.core.records import JobRecord, JobState
 from callboard.core.registry import Registry
-from callboard.core.storing.seals import UNSEALED, is_mark
-from callboard.core.storing.seals import mark as key_mark
+from callboard.core.storage.key_fingerprints import UNSEALED, is_mark
+from callboard.core.storage.key_fingerprints import mark as key_mark
 from callboard.testing import memory_queue
 
 
@@ -139,7 +139,7 @@ def test_a_waiting_job_tells_what_it_needs(pushed, here, more):
     except callboard.QueueError:
         return  # that form does not take them
     need = form(here).lacks(read_body(job.body))
-    line = shelf_line("q", "invoice", mark("invoice", need) if need else "")
+    line = unroutable_list("q", "invoice", mark("invoice", need) if need else "")
     record = JobRecord("a", "invoice", "q", JobState.DELAYED, 0, 0, 0, None, 0, 0, None, None, None, job.body, None,
                        line=line)
     assert awaited(record) == need
@@ -161,8 +161,9 @@ def test_where_there_is_no_room_for_all_needs_go_first():
 
 @pytest.mark.parametrize(("need", "words"), [
     ("language", "takes argument language"), ("order.note", "reads note in argument order"),
-    ("day:date", "reads argument day as date"), ("day:*", "takes argument day"), ("=a,b", "is content with a, b"),
-    ("=", "is content with no arguments"), ("#2", "takes 2 arguments by place"),
+    ("day:date", "reads argument day as date"), ("day:*", "takes argument day"),
+    ("=a,b", "can be called with a, b"),
+    ("=", "can be called with no arguments"), ("#2", "takes 2 positional arguments"),
 ])
 def test_needs_in_words(need, words):
     assert in_words(need) == words

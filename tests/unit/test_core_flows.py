@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from callboard.core.errors import CodecError
-from callboard.core.records import FlowEnd, FlowRow, JobState, News
-from callboard.core.workflows.flowplan import At, FlowPlan, Root, StepPlan, decode_plan, encode_plan
-from callboard.core.workflows.flows import (
+from callboard.core.records import FlowEnd, FlowRow, JobChange, JobState
+from callboard.core.workflows.plan import At, FlowPlan, Root, StepPlan, decode_plan, encode_plan
+from callboard.core.workflows.progress import (
     AGAIN_S,
     LOOK_ENDED_S,
     LOOK_S,
@@ -42,7 +42,7 @@ class Flow:
         news = []
         for job_id, state, *data in told:
             self.n += 1
-            news.append(News(self.n, f"f~{job_id}" if job_id else "f", state, *data))
+            news.append(JobChange(self.n, f"f~{job_id}" if job_id else "f", state, *data))
         self.move = move = move_of(self.row, news, self.limit, more=more, states=states)
         self.row = FlowRow("f", self.row.version + 1, move.plan or b"", None)
         self.begun += [job_id.partition("~")[2] for job_id, _ in move.begin]
@@ -236,7 +236,7 @@ def test_what_is_no_plan_is_refused(steps):
 
 
 def test_what_it_waits_for_is_said_in_a_sentence():
-    from callboard.core.workflows.flowwhy import told_waiting  # noqa: PLC0415
+    from callboard.core.workflows.wait_reason import told_waiting  # noqa: PLC0415
 
     flow = Flow(step("pages", jobs=3, many=True), step("total", "pages"), step("end", "total"))
     flow.done("pages~0")

@@ -9,9 +9,9 @@ import pytest
 
 import callboard
 from callboard import Cron
-from callboard.core.defining.jobspec import CronEntry
+from callboard.core.definitions.job_spec import CronEntry
 from callboard.core.errors import InvalidArgument, InvalidJob, InvalidSchedule
-from callboard.core.scheduling.jobcron import program_of
+from callboard.core.scheduling.job_cron import program_of
 
 
 def entries(name: str, cron: Any, version: str | None = None) -> tuple[CronEntry, ...]:
@@ -28,6 +28,12 @@ def test_a_line_is_in_utc_and_fires_a_minute_late_at_most():
     assert entries("cron_versioned", "@daily", "2")[0].name == "cron_versioned@daily", "a newer version replaces it"
 
 
+@pytest.mark.parametrize("line", ["0 22-2/0 * * *", "0 22-2/00 * * *", "0 0 * NOV-FEB/00 *", "0 0 * * FRI-MON/00"])
+def test_a_wrapping_range_with_a_zero_step_is_invalid(line):
+    with pytest.raises(InvalidSchedule, match="can't be read"):
+        Cron(line)
+
+
 def test_a_cron_says_more_and_several_may_stand_there():
     several = ["@hourly", Cron("0 9 * * *", timezone="Asia/Tokyo", missed="once", window=timedelta(hours=1))]
     assert [entry[1:] for entry in entries("cron_several", several)] == [
@@ -36,7 +42,7 @@ def test_a_cron_says_more_and_several_may_stand_there():
 
 @pytest.mark.parametrize(("cron", "error", "says"), [
     ("0 9 * *", InvalidSchedule, "needs five"), (["@daily", "@daily"], InvalidSchedule, "twice"),
-    (9, InvalidArgument, "a cron line"), ([], InvalidSchedule, "no cron line"),
+    (9, InvalidArgument, "a cron expression"), ([], InvalidSchedule, "no cron expression"),
     ("*/90 * * * *", InvalidSchedule, "would fire once each hour"),
 ])
 def test_what_is_no_line_is_refused_where_it_stands(cron: Any, error: type, says: str):

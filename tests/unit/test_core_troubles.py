@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from callboard.core.notes.changes import DEPLOY, LEADER, Changed
-from callboard.core.watching.minutes import Waiting
-from callboard.core.watching.periods import HOUR, Period
-from callboard.core.watching.runs import Runs, bucket_of
-from callboard.core.watching.stretches import NodeRuns, Stretch
-from callboard.core.watching.suspects import BACK_MS, LIKELY, suspects
-from callboard.core.watching.troubles import Sort, Trouble, trouble_at, troubles_in
+from callboard.core.kv.changes import DEPLOY, LEADER, Changed
+from callboard.core.monitoring.anomalies import Anomaly, Sort, anomalies_in, anomaly_at
+from callboard.core.monitoring.change_ranking import BACK_MS, LIKELY, suspects
+from callboard.core.monitoring.minutes import Waiting
+from callboard.core.monitoring.periods import HOUR, Period
+from callboard.core.monitoring.rollups import NodeRuns, Rollup
+from callboard.core.monitoring.runs import Runs, bucket_of
 
 THEN_MS = 10 * 3_600_000
 
@@ -18,16 +18,16 @@ THEN_MS = 10 * 3_600_000
 def step(completed=100, failed=0, took_s=0.4, ready=0, running=1):
     ended = completed + failed
     runs = Runs(completed, failed, buckets={bucket_of(took_s): ended})
-    return Stretch(1, 1, {("pay", "charge"): runs} if ended else {}, {"pay": Waiting(ready, 0, running, 0.0)})
+    return Rollup(1, 1, {("pay", "charge"): runs} if ended else {}, {"pay": Waiting(ready, 0, running, 0.0)})
 
 
 def hour(at, before=None):
     """The minutes 0 to 59."""
-    return Period(HOUR, 59, tuple(map(at, range(60))), (before or Stretch(),) * 60)
+    return Period(HOUR, 59, tuple(map(at, range(60))), (before or Rollup(),) * 60)
 
 
 def found(at, before=None):
-    return [(one.sort, one.first, one.last) for one in troubles_in(hour(at, before))]
+    return [(one.sort, one.first, one.last) for one in anomalies_in(hour(at, before))]
 
 
 @pytest.mark.parametrize(("at", "expected"), [
@@ -45,11 +45,11 @@ def test_a_trouble_is_found_at_its_minute(at, expected):
 
 
 @pytest.mark.parametrize("at", [
-    lambda _: step(), lambda _: Stretch(), lambda _: step(70, 30), lambda m: step(3, int(m == 30)),
+    lambda _: step(), lambda _: Rollup(), lambda _: step(70, 30), lambda m: step(3, int(m == 30)),
     lambda m: step(1000, m % 9), lambda m: step(took_s=9.8 if m == 30 else 0.4),
     lambda m: step(took_s=0.1 if m > 30 else 0.01), lambda m: step(0, ready=3) if m > 30 else step(),
     lambda m: step(ready=max(0, 9000 - (m - 30) * 500) if m >= 30 else 0),
-    lambda m: step(0, ready=3, running=0) if m > 30 else Stretch(),
+    lambda m: step(0, ready=3, running=0) if m > 30 else Rollup(),
 ], ids=["calm", "unknown", "as ever", "one job", "a trickle", "one slow minute", "still quick", "long jobs", "a batch",
         "not seen to begin"])
 def test_what_is_no_trouble(at):
@@ -65,7 +65,7 @@ def test_a_job_that_runs_seldom_is_held_against_yesterday():
 
 def test_a_minute_has_the_gravest_that_goes_on_or_is_about_to_begin():
     period = hour(lambda m: step(0, 100) if 10 <= m < 20 else step(ready=max(0, (m - 44) * 330)))
-    troubles = [trouble_at(period, minute) for minute in (5, 7, 15, 25, 50, None)]
+    troubles = [anomaly_at(period, minute) for minute in (5, 7, 15, 25, 50, None)]
     assert [one and one.first for one in troubles] == [None, 10, 10, None, 45, 45]
 
 
@@ -74,7 +74,7 @@ def ago(minutes, what, fields, about="", **more):
 
 
 def likeliest(sort, *changes, nodes=None):
-    trouble = None if sort is None else Trouble(sort, "charge", ("pay",), 600, 610, 9)
+    trouble = None if sort is None else Anomaly(sort, "charge", ("pay",), 600, 610, 9)
     return suspects(sorted(changes, key=lambda one: one.at_ms), THEN_MS, THEN_MS + 60_000, trouble, nodes or {})
 
 

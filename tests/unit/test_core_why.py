@@ -1,4 +1,4 @@
-"""core/watching/why.py: what a job waits for, in a sentence; each cause is named before those that it hides."""
+"""core/monitoring/why.py: what a job waits for, in a sentence; each cause is named before those that it hides."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from callboard.core.errorrecord import encode_error
-from callboard.core.leading.shelves import digest, shelf_line
+from callboard.core.error_record import encode_error
+from callboard.core.leader.unroutable import digest, unroutable_list
+from callboard.core.monitoring.why import WaitContext, why
 from callboard.core.records import (
     ErrorRecord,
     FenceView,
@@ -22,11 +23,10 @@ from callboard.core.records import (
     RunRecord,
     SessionId,
     SessionView,
-    Shelves,
     Token,
+    UnroutableJobs,
 )
-from callboard.core.storing.seals import UNSEALED, mark
-from callboard.core.watching.why import Surroundings, why
+from callboard.core.storage.key_fingerprints import UNSEALED, mark
 
 NOW = 1_700_000_000_000
 JOB = JobRecord(
@@ -43,7 +43,7 @@ def session(node="n1", *, queue="q", slots=4, capacity=4, held=0, draining=False
 
 
 def around(*sessions, counts=COUNTS, fence=FENCE):
-    return Surroundings(NOW, fence, counts, sessions)
+    return WaitContext(NOW, fence, counts, sessions)
 
 
 READY_CASES = [
@@ -76,7 +76,7 @@ def test_a_ready_job_says_what_is_in_its_way(code, job, where, words):
     assert words in reason.sentence
 
 
-SHELVED = JOB._replace(state=JobState.DELAYED, due_ms=0, line=shelf_line("q", "app.work"))
+SHELVED = JOB._replace(state=JobState.DELAYED, due_ms=0, line=unroutable_list("q", "app.work"))
 
 
 @pytest.mark.parametrize(("code", "where", "words", "known"), [
@@ -89,7 +89,7 @@ SHELVED = JOB._replace(state=JobState.DELAYED, due_ms=0, line=shelf_line("q", "a
     ("known_elsewhere", around(session()), "n1 does: the leader assigns it there", ("app.work",)),
 ])
 def test_a_job_that_a_node_did_not_know_says_who_knows_it(code, where, words, known):
-    shelves = Shelves((), {SessionId(1): frozenset(map(digest, known))})
+    shelves = UnroutableJobs((), {SessionId(1): frozenset(map(digest, known))})
     reason = why(SHELVED, replace(where, shelves=shelves))
     assert reason.code == code
     assert words in reason.sentence
@@ -102,11 +102,11 @@ NEW_KEY = mark(b"new!")
     ("no_key", NEW_KEY, (digest("app.work"), UNSEALED, mark(b"old!")), "CALLBOARD_PAYLOAD_KEY"),
     ("unknown_job", NEW_KEY, (NEW_KEY,), "knows job app.work"),
     ("not_sealed", UNSEALED, (digest("app.work"), NEW_KEY), "end with ,plain"),
-    ("known_elsewhere", NEW_KEY, (digest("app.work"), NEW_KEY), "has not the payload key for job app.work; n1 does"),
+    ("known_elsewhere", NEW_KEY, (digest("app.work"), NEW_KEY), "lacks the payload key for job app.work; n1 does"),
 ])
 def test_a_job_that_a_node_could_not_open_says_who_can(code, needs, known, words):
-    job = SHELVED._replace(due_ms=0, line=shelf_line("q", "app.work", needs))
-    reason = why(job, replace(around(session()), shelves=Shelves((), {SessionId(1): frozenset(known)})))
+    job = SHELVED._replace(due_ms=0, line=unroutable_list("q", "app.work", needs))
+    reason = why(job, replace(around(session()), shelves=UnroutableJobs((), {SessionId(1): frozenset(known)})))
     assert reason.code == code
     assert words in reason.sentence
 

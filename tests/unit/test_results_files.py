@@ -10,14 +10,14 @@ from fsspec.implementations.memory import MemoryFileSystem
 
 import callboard
 from callboard import testing
-from callboard.actors.largeresults import LOOK_S, LargeResults
-from callboard.backends import resultfiles
+from callboard.actors.pruner import LOOK_S, LargeResults
+from callboard.backends import result_files as resultfiles
 from callboard.backends.clock import SystemClock
-from callboard.backends.resultfiles import result_files
+from callboard.backends.result_files import result_files
 from callboard.core.codec import encode
 from callboard.core.errors import CodecError, InvalidArgument, UsageError
-from callboard.core.notes.large import LARGE, files_of, kept_in, whole
-from callboard.core.notes.values import Change, Note, Put
+from callboard.core.kv.large_results import LARGE, files_of, kept_in, whole
+from callboard.core.kv.values import Change, KvEntry, Put
 from callboard.stores import open_store
 
 NAME = "0123456789abcdef" * 2
@@ -63,7 +63,7 @@ def test_no_name_from_the_store_leads_elsewhere(tmp_path, name):
     store = SimpleNamespace(result_files=result_files(str(tmp_path)))
     with pytest.raises(CodecError, match="another program"):
         whole(store, encode([2, name, 5, b"", True]))
-    assert kept_in(Note("id", 1, "", 0, encode(["job", True, 0, [name]]))) is None
+    assert kept_in(KvEntry("id", 1, "", 0, encode(["job", True, 0, [name]]))) is None
     with pytest.raises(InvalidArgument):
         store.result_files.read(name, 10)
 

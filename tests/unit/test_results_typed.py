@@ -18,8 +18,8 @@ import callboard
 from callboard import testing
 from callboard.core.codec import encode
 from callboard.core.errors import CodecError
-from callboard.core.running.result import encode_result, encode_returned, packed_in
-from callboard.core.running.taken import as_returned, as_taken
+from callboard.core.execution.result import encode_result, encode_returned, packed_in
+from callboard.core.execution.result_types import as_returned, as_taken
 
 
 @dataclasses.dataclass
@@ -137,7 +137,7 @@ def test_what_can_not_be_kept_fails_a_job_of_a_workflow_for_good(queue):
     queue.push(callboard.chain(row.bind(), day.bind()))
     (only,) = testing.drain(queue, delayed=True).runs
     assert (only.outcome, SEEN) == ("failed", ["ran"])
-    assert "can't be kept for its workflow" in only.error.message
+    assert "can't be stored for its workflow" in only.error.message
     assert "as it is annotated" in only.error.message
 
 
@@ -176,7 +176,7 @@ def test_a_taker_needs_no_definition_of_the_giver():
     one, when = of(DAY, Day, "elsewhere"), of(DAY.day, date, "elsewhere")
     assert as_taken([one, when], tuple[Day, date]) == (DAY, DAY.day)
     assert as_taken({"all": [one]}, dict[str, list[Day]]) == {"all": [DAY]}
-    with pytest.raises(CodecError, match="what its taker is annotated with, int"):
+    with pytest.raises(CodecError, match="what the receiving parameter is annotated with, int"):
         as_taken(one, int)
 
 

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 from kit import eventually
 
-from callboard.backends.executors import crew as module
-from callboard.backends.executors.crew import QUICK_JOBS_MIN, QUICK_NS, Crew, silent_bell
+from callboard.backends.executors import thread_wakeup as module
+from callboard.backends.executors.thread_wakeup import QUICK_JOBS_MIN, QUICK_NS, ThreadWakeup, no_subscription
 
 
 @pytest.fixture
@@ -22,11 +22,11 @@ def child(monkeypatch):
         return made.now_ns
 
     def rests(number):
-        made.crew.rest(silent_bell())
+        made.crew.rest(no_subscription())
         made.awake.append(number)
 
     monkeypatch.setattr(module, "boot_ns", now_ns)
-    made.crew = Crew(lambda: made.looks.pop(0) if len(made.looks) > 1 else made.looks[0], lambda: False)
+    made.crew = ThreadWakeup(lambda: made.looks.pop(0) if len(made.looks) > 1 else made.looks[0], lambda: False)
     made.crew.size = 3
     threads = [threading.Thread(target=rests, args=(number,), daemon=True) for number in range(2)]
     for number, thread in enumerate(threads):

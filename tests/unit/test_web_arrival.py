@@ -8,8 +8,8 @@ import pytest
 from starlette.datastructures import Headers
 
 from callboard.core.errors import InvalidArgument
-from callboard.web.arrival import Arrival, hosts_of, inside, path_of, prefix_of, scheme_of
 from callboard.web.proxies import Proxies
+from callboard.web.request_origin import RequestOrigin, hosts_of, inside, path_of, prefix_of, scheme_of
 
 
 def said(*pairs):
@@ -39,7 +39,7 @@ def test_a_proxy_by_its_address(named, peer, one):
     assert not Proxies(named).by_name
 
 
-def test_a_proxy_by_its_name(monkeypatch):
+def test_a_proxy_by_its_name(monkeypatch, caplog):
     found = {"traefik": ["172.18.0.3", "172.18.0.4"], "proxy.internal": ["fd00::7"]}
 
     def look_up(name, *_, **__):
@@ -52,7 +52,7 @@ def test_a_proxy_by_its_name(monkeypatch):
     assert proxies.by_name
     assert [proxies.has_name(peer) for peer in ("172.18.0.4", "fd00::7", "172.18.0.5", "")] == [True, True, False,
                                                                                               False]
-    assert proxies.lost() == ["gone"]
+    assert [message.split(",")[0] for message in caplog.messages] == ["the proxy 'gone' can't be resolved"]
 
 
 @pytest.mark.parametrize("text", ["*", "10.0.0.300", "10.0.0.1:8080", "10.0.0.0/33", "http://proxy", "a b/c", "-x",
@@ -110,10 +110,10 @@ def test_what_else_a_proxy_says():
 
 
 def test_where_another_application_has_mounted_the_board():
-    assert Arrival.of({"root_path": "/ops/board/"}) == Arrival("/ops/board")
-    assert Arrival.of({}).root == ""
+    assert RequestOrigin.of({"root_path": "/ops/board/"}) == RequestOrigin("/ops/board")
+    assert RequestOrigin.of({}).root == ""
     for raw, path, root in (("/ops/board/jobs", "/jobs/", "/ops/board"), ("/ops/board/", "/", "/ops/board"),
                             ("/b%C3%BCro/jobs?q=a/b", "/jobs", "/b%C3%BCro"), ("/jobs", "/jobs", ""),
                             ("/", "/jobs", ""),
                             ("//elsewhere.example/jobs", "/jobs", "/elsewhere.example"), ("/;a/jobs", "/jobs", "")):
-        assert Arrival.of({"raw_path": raw.encode(), "path": path}).root == root, raw
+        assert RequestOrigin.of({"raw_path": raw.encode(), "path": path}).root == root, raw

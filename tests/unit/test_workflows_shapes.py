@@ -11,7 +11,7 @@ import callboard
 from callboard import InvalidArgument, JobFailed, NotFound, Workflow, chain, chord, group, result, testing
 from callboard.core.codec import decode
 from callboard.core.errors import CodecError
-from callboard.core.limits.gatewords import unpack_about
+from callboard.core.limits.key_spec import unpack_about
 from callboard.core.workflows.inputs import inputs_of, read_inputs
 
 ran: list[object] = []
@@ -223,14 +223,14 @@ def test_what_uses_nothing_new_is_written_as_each_version_reads_it():
     (lambda: group([*branches(1), same.bind()]), "equal lengths.*number 1 has 1 where the first has 3"),
     (lambda: group([chain()]), "of one job at least"),
     (lambda: group([group([same.bind()])]), "chains of single jobs"),
-    (lambda: group([Workflow().add("a", same.bind()).add("b", same.bind())]), "none at its step 'b'"),
+    (lambda: group([Workflow().add("a", same.bind()).add("b", same.bind())]), "is not, at its step 'b'"),
     (lambda: group([chain(same.bind()), Workflow().add("a", same.bind(), delay=1)]), "the same options"),
     (lambda: Workflow().add("a", branches(1), always=True), "not for a list of chains"),
     (lambda: Workflow().add("a", chain(same.bind()), may_fail=1), "may_fail= is for single steps"),
     (lambda: group([], may_fail=1.5), "may_fail is a number of jobs"),
     (lambda: group([], may_fail=-1), "may_fail is a number of jobs"),
     (lambda: Workflow().add("a", chain()).add("b", same.bind(result("a"))), "without steps, and has no result"),
-    (lambda: chain(same.bind(), same.bind([result(), object()])).jobs("f", "q", {}), r"value has beside result\(\)"),
+    (lambda: chain(same.bind(), same.bind([result(), object()])).jobs("f", "q", {}), r"value other than result\(\)"),
     (lambda: chain(same.bind()).jobs("f", "q", {"delay": 5, "expires": 5}), "would expire"),
     (lambda: group([same.bind()] * 10_001), r"current_job\(\).run"),
 ])

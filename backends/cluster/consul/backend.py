@@ -13,23 +13,23 @@ from typing import TYPE_CHECKING, Final
 from callboard.backends.clock import SystemClock
 from callboard.backends.cluster.base import ClusterBase
 from callboard.backends.cluster.checks import NODES_MAX
-from callboard.backends.cluster.follow import Follower
+from callboard.backends.cluster.subscriptions import Follower
 from callboard.core.errors import ClusterUnavailable
 from callboard.core.records import Characteristics, LockToken, NodeInfo, Term
 
 from .address import parse_address
-from .bells import HOLD_S, Bells
 from .bus import MESSAGES_KEPT, Bus
 from .client import OK, ConsulClient
 from .keys import HeldKey, Keys, held_of
 from .leases import Lease, Leases
 from .members import Members
-from .spare import Spare
+from .notifier import HOLD_S, ConsulNotifier
+from .standby_lease import StandbyLease
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.ports import Bell, Clock
+    from callboard.core.ports import Clock, Subscription
 
     from .address import ConsulAddress
 
@@ -44,7 +44,7 @@ class _Own:
     """A term that this client was granted.
 
     Attributes:
-        sure_s: until when, on this machine's clock, its check can't have ended.
+        sure_s: The local clock time before which its TTL check can't have expired.
     """
 
     term: Term
@@ -63,11 +63,11 @@ class ConsulCluster(ClusterBase):
         self._keys = Keys(client)
         self._cluster_id = self._keys.cluster_id
         self._leases = Leases(client, renewals)
-        self._spare = Spare(self._leases, clock)
+        self._spare = StandbyLease(self._leases, clock)
         self._members = Members(client)
         self._bus = Bus(self._keys)
         self._follower = Follower(self, "callboard-consul-cluster", poll_s=POLL_S)
-        self._bells = Bells(bells, self._follower.ring)
+        self._notifier = ConsulNotifier(bells, self._follower.ring)
         self._own: dict[str, _Own] = {}
         self._lock = threading.Lock()
 
@@ -81,7 +81,7 @@ class ConsulCluster(ClusterBase):
             limits=(
                 "a term or lock ends with its TTL check, which an agent counts; if that dies too, 5 to 10 s later",
                 "a term is renewed only through the agent that it was made at: a leader needs its agent",
-                f"broadcasts: the last {MESSAGES_KEPT:,}; who is further behind misses some; each is a write of Raft's",
+                f"broadcasts: the last {MESSAGES_KEPT:,}; slower readers miss some; each is a Raft write",
                 f"{NODES_MAX:,} nodes; locks are not counted, each that is held is a service with a check",
                 "what was held stays on the agent as a service in the state critical for 1 to 1.5 minutes",
             ),
@@ -167,7 +167,7 @@ class ConsulCluster(ClusterBase):
             return False
         begun_s = self._clock.boot_s()
         known = self._leases.keep(own.lease, ttl_s, changed=ttl_s != own.ttl_s)
-        # Later than that the agent may have let the check end, and be telling the servers so while they still show it.
+        # After sure_s the check may have expired on the agent, although the servers still show the session.
         kept = known and self._clock.boot_s() < own.sure_s and self._holds(own)
         if kept:
             own.ttl_s, own.sure_s = ttl_s, begun_s + ttl_s
@@ -198,9 +198,9 @@ class ConsulCluster(ClusterBase):
         held = self._keys.state().term
         return Term(held.number, held.holder, held.ttl_s, held.handle) if held is not None else None
 
-    def watch(self, callback: Callable[[], None]) -> Bell:
+    def watch(self, callback: Callable[[], None]) -> Subscription:
         """Call back when leadership or membership may have changed, and once soon."""
-        self._bells.listen(f"health/service/{self._members.service}", ("filter", 'Service.ID == "-"'))
+        self._notifier.listen(f"health/service/{self._members.service}", ("filter", 'Service.ID == "-"'))
         return super().watch(callback)
 
     # Broadcast
@@ -223,14 +223,14 @@ class ConsulCluster(ClusterBase):
         return (term.number if term is not None else 0, self._members.version()), None
 
     def _listen(self) -> None:
-        self._bells.listen(f"kv/{self._keys.root}state/", ("recurse", ""))
+        self._notifier.listen(f"kv/{self._keys.root}state/", ("recurse", ""))
 
     def close(self) -> None:
-        """Close connections and end the threads; harmless when repeated."""
+        """Close connections and end the threads. Idempotent."""
         self._spare.close()
         self._leases.close()
         self._members.close()
-        self._bells.close()
+        self._notifier.close()
         self._follower.close()
         self._client.close()
         self._renewals.close()
@@ -240,9 +240,9 @@ def open_consul_cluster(url: str, timeout_s: float = TIMEOUT_S, clock: Clock | N
     """Open an installation's cluster in a Consul datacenter, creating it if necessary.
 
     Args:
-        url: see `callboard.backends.cluster.consul.address.parse_address`.
-        timeout_s: how long connecting, and each answer, may take.
-        clock: this machine's.
+        url: See `callboard.backends.cluster.consul.address.parse_address`.
+        timeout_s: How long connecting, and each answer, may take.
+        clock: The local clock.
 
     Raises:
         InvalidArgument: The address is not a valid Consul address.

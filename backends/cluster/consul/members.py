@@ -10,7 +10,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.backends.cluster.checks import NODES_MAX
-from callboard.backends.cluster.nodeinfo import by_name, pack_info, unpack_info
+from callboard.backends.cluster.node_info import by_name, pack_info, unpack_info
 from callboard.core.errors import ClusterUnavailable
 
 from .client import rows
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from .client import ConsulClient
 
 _PART: Final = 500
-"""Characters of one value of a service's meta; Consul takes 512 bytes."""
+"""The maximum characters per service metadata value; Consul allows 512 bytes."""
 _PARTS_MAX: Final = 60
 _LEAVING_S: Final = 0.5
 _LOG: Final = logging.getLogger(__name__)
@@ -59,7 +59,7 @@ class Members:
                 if pass_check(self._client, service, own.endpoint):
                     return
             except ClusterUnavailable as error:
-                _LOG.info("a member's agent does not answer, another one is told: %s", error)
+                _LOG.info("a member's agent does not answer, using another one: %s", error)
         if own is None and len(self._rows()) >= NODES_MAX:
             raise self._client.unavailable(f"has {NODES_MAX:,} nodes, which is its limit")
         endpoint = register(self._client, service, self.service, ttl_s, meta=meta)
@@ -93,7 +93,7 @@ class Members:
 
     def version(self) -> int:
         """Return an index that changes whenever a member joins, leaves or changes, and sometimes otherwise."""
-        nobody = ("filter", 'Service.ID == "-"')  # what is asked for is the index alone
+        nobody = ("filter", 'Service.ID == "-"')  # only the index is needed
         return self._client.get(f"health/service/{self.service}", nobody).cursor
 
     def _rows(self, service: str = "") -> list[dict[str, Any]]:

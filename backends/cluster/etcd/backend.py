@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.cluster.base import ClusterBase, too_many_locks, too_many_nodes
 from callboard.backends.cluster.checks import LOCKS_MAX, NODES_MAX
-from callboard.backends.cluster.follow import Follower
-from callboard.backends.cluster.nodeinfo import by_name, pack_info, unpack_info
+from callboard.backends.cluster.node_info import by_name, pack_info, unpack_info
+from callboard.backends.cluster.subscriptions import Follower
 from callboard.core.codec import BROADCAST_MAX_BYTES
 from callboard.core.errors import ClusterUnavailable
 from callboard.core.records import Characteristics, LockToken
 
 from . import requests as ask
-from .acts import ROUNDS, sent_before, whole_s
-from .bells import EtcdBells
 from .client import AnswerTooLarge, EtcdClient, LeaseGone, Login
+from .notifier import EtcdNotifier
+from .operations import ROUNDS, sent_before, whole_s
 from .terms import EtcdTerms
 
 if TYPE_CHECKING:
@@ -36,9 +36,9 @@ POLL_S: Final = 1.0
 MESSAGES_MAX: Final = 1_000
 MESSAGES_AGE_S: Final = 120
 """The longest retention of a broadcast. The shortest is half of it."""
-_TRIM: Final = 50  # deleted beyond the bound at once, so that not each broadcast has to
-_DELETES_MAX: Final = 100  # etcd takes 128 parts in a transaction
-_LARGE: Final = 10  # what others wrote is 1.5 MiB at most: so many fit into an answer
+_TRIM: Final = 50  # old broadcasts are deleted this many at a time, not on every send
+_DELETES_MAX: Final = 100  # etcd allows 128 operations per transaction
+_LARGE: Final = 10  # this many values of the maximum size (1.5 MiB) fit into a response
 _LOG: Final = logging.getLogger(__name__)
 
 
@@ -54,11 +54,11 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         self._messages, self._sent = self._at + b"message/", self._at + b"sent"
         self._lock = threading.Lock()
         self._leases: dict[str, tuple[int, int]] = {}  # by boot id: the seconds that were asked for, and the lease
-        self._message_lease = (0, 0.0)  # and until when new messages go there
+        self._message_lease = (0, 0.0)  # the lease for new messages, and until when it is used
         self._follower = Follower(self, "callboard-etcd-cluster", POLL_S)
         watched = [ask.watch(self._term_key, prefix=False), ask.watch(self._nodes, prefix=True),
                    ask.watch(self._sent, prefix=False)]
-        self._bells = EtcdBells(hearing, watched, self._follower.ring)
+        self._notifier = EtcdNotifier(hearing, watched, self._follower.ring)
 
     @property
     def characteristics(self) -> Characteristics:
@@ -69,9 +69,9 @@ class EtcdCluster(EtcdTerms, ClusterBase):
             shared="by all machines that reach etcd",
             limits=(
                 "leases last whole seconds, 1.5 election timeouts of etcd at least, and may end half a second late",
-                "when etcd's own leader changes, every lease begins anew: a failover may then take a ttl longer",
+                "when etcd's own leader changes, every lease restarts: a failover may then take a ttl longer",
                 "a snapshot of etcd's that is restored may give numbers twice: the store refuses older terms",
-                f"broadcasts: the last {MESSAGES_MAX:,} or {MESSAGES_AGE_S // 2} s; who is further behind misses some",
+                f"broadcasts: the last {MESSAGES_MAX:,} or {MESSAGES_AGE_S // 2} s; slower readers miss some",
                 f"{LOCKS_MAX:,} locks, {NODES_MAX:,} nodes",
             ),
         )
@@ -90,7 +90,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
                 self._forget(info.boot_id)
                 continue
             return
-        raise ClusterUnavailable(f"the membership's lease on {self._shown} ended at every try")
+        raise ClusterUnavailable(f"the membership's lease on {self._shown} expired on every attempt")
 
     def _members_lease(self, boot_id: str, key: bytes, seconds: int) -> int:
         """Renew and return a member's lease, or grant a new one."""
@@ -125,7 +125,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
     def _node_of(self, kv: Any) -> NodeInfo | None:
         info = unpack_info(bytes(kv.value))
         if info is not None and (not kv.lease or kv.key != self._nodes + info.boot_id.encode()):
-            _LOG.warning("a node on etcd stands in the place of another, or for ever: left out: %s", info.boot_id)
+            _LOG.warning("a node on etcd is under another node's key or has no lease, left out: %s", info.boot_id)
             return None
         return info
 
@@ -137,7 +137,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
             seen = self._act(do=[ask.get(at), ask.count(self._locks)])
             kv = seen.found()
             if kv is not None and not kv.lease:
-                self._remove(kv, "a lock without an end")
+                self._remove(kv, "a lock without a lease")
                 continue
             if kv is not None and kv.value != holder.encode():
                 return None
@@ -184,7 +184,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
             if done.held:  # else an earlier sending of this call had arrived
                 self._trim(int(done.parts[2].count) - MESSAGES_MAX)
             return
-        raise ClusterUnavailable(f"the broadcasts' lease on {self._shown} ended at every try")
+        raise ClusterUnavailable(f"the broadcasts' lease on {self._shown} expired on every attempt")
 
     def _lease_of_messages(self) -> int:
         """Return the lease that recent broadcasts share. A grant for each would cost more than the message."""
@@ -203,7 +203,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         self._act(do=[ask.delete(kv.key) for kv in old])
 
     def _listen(self) -> None:
-        self._bells.listen()
+        self._notifier.listen()
 
     def _newest(self) -> int:
         return self._act(do=[ask.get(self._sent)]).revision
@@ -219,7 +219,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
             found = self._act(do=[ask.oldest(self._messages, limit, number)]).parts[0].kvs
         except AnswerTooLarge:
             found = self._act(do=[ask.oldest(self._messages, min(limit, _LARGE), number)]).parts[0].kvs
-            self._follower.ring()  # for the rest
+            self._follower.ring()  # to read the rest
         return [(int(kv.create_revision), bytes(kv.value) if len(kv.value) <= BROADCAST_MAX_BYTES else None)
                 for kv in found]
 
@@ -230,8 +230,8 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         return (term and term.create_revision, done.parts[1].count, last and last.mod_revision), None
 
     def close(self) -> None:
-        """Close connections and end the threads; harmless when repeated."""
-        self._bells.close()
+        """Close connections and end the threads. Idempotent."""
+        self._notifier.close()
         self._follower.close()
         for client in (self._hearing, self._renewals, self._client):
             client.close()
@@ -241,8 +241,8 @@ def open_etcd_cluster(url: str, timeout_s: float = TIMEOUT_S) -> EtcdCluster:
     """Open the cluster on etcd, creating it if necessary.
 
     Args:
-        url: see `callboard.backends.cluster.etcd.address.parse_address`.
-        timeout_s: how long an answer may take, at all servers together.
+        url: See `callboard.backends.cluster.etcd.address.parse_address`.
+        timeout_s: How long an answer may take, at all servers together.
 
     Raises:
         InvalidArgument: The address is not a valid etcd address, or a certificate file can't be read.

@@ -40,7 +40,7 @@ _NO_VOTE: Final = "not supported for learner"
 
 
 class LeaseGone(ClusterUnavailable):
-    """Raised when etcd knows no such lease, or no more."""
+    """Raised when a lease is unknown to etcd or has expired."""
 
 
 class AnswerTooLarge(ClusterUnavailable):
@@ -65,7 +65,7 @@ class Login:
         return bool(self.address.user)
 
     def ask(self, server: Server, timeout_s: float) -> None:
-        """Have this server give a token. Raises grpc.RpcError."""
+        """Get an authentication token from this server. Raises grpc.RpcError."""
         def authenticate() -> Any:
             request = etcdrpc.AuthenticateRequest(name=self.address.user, password=self.address.password)
             return server.auth.Authenticate(request, timeout=timeout_s)
@@ -74,7 +74,7 @@ class Login:
 
 
 class Server:
-    """One of etcd's servers: a connection that is its client's own."""
+    """A client's own connection to one etcd server."""
 
     def __init__(self, host: str, port: int, credentials: Any, timeout_s: float) -> None:
         """Set up the channel, which connects on first use."""
@@ -104,11 +104,11 @@ class EtcdClient:
         """Create the client without connecting.
 
         Args:
-            login: of the cluster.
-            timeout_s: how long a call may take, at all servers together.
+            login: The cluster's credentials.
+            timeout_s: How long a call may take, at all servers together.
 
         Raises:
-            InvalidArgument: Raised when a certificate's file can't be read.
+            InvalidArgument: A certificate's file can't be read.
         """
         self.login = login
         self._timeout_s = timeout_s
@@ -179,7 +179,7 @@ class EtcdClient:
         return _told(error)
 
     def close(self) -> None:
-        """Close all connections; calls under way fail. Harmless when repeated."""
+        """Close all connections; calls under way fail. Idempotent."""
         self._closed = True
         for server in self._servers:
             server.endpoint.close()
@@ -196,7 +196,7 @@ class EtcdClient:
             except grpc.RpcError as error:
                 problem = self._judge(server, error)
             except ValueError as error:  # what grpc says of a closed channel
-                raise self._unavailable("was closed here; open the cluster anew", error) from error
+                raise self._unavailable("was closed here; open the cluster again", error) from error
         raise self._unavailable(f"does not answer: {problem}")
 
     def _metadata(self, server: Server, timeout_s: float) -> tuple[tuple[str, str], ...]:
@@ -209,7 +209,7 @@ class EtcdClient:
     def _pick(self) -> Server:
         """Return the current server or, if it failed recently, the next one, preferring those that did not."""
         if self._closed:
-            raise self._unavailable("was closed here; open the cluster anew")
+            raise self._unavailable("was closed here; open the cluster again")
         turns = [(self._turn + n) % len(self._servers) for n in range(len(self._servers))]
         well = [turn for turn in turns if not self._servers[turn].endpoint.is_failed()]
         self._turn = (well or turns[1:] or turns)[0]
@@ -219,7 +219,7 @@ class EtcdClient:
         """Describe an error that a retry may fix, and raise any other."""
         code, told = error.code(), _told(error)
         if self._closed:
-            raise self._unavailable("was closed here; open the cluster anew", error) from error
+            raise self._unavailable("was closed here; open the cluster again", error) from error
         if code in _ELSEWHERE or _NO_VOTE in told:
             server.endpoint.fail()
             self._read_certificates()
@@ -227,7 +227,7 @@ class EtcdClient:
         if code is grpc.StatusCode.NOT_FOUND and "lease" in told:
             raise LeaseGone(f"the lease on etcd at {self.login.address.shown} is over", cause=error) from error
         if code is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in told:
-            raise AnswerTooLarge(f"etcd at {self.login.address.shown} answered too much", cause=error) from error
+            raise AnswerTooLarge(f"etcd at {self.login.address.shown} sent too large a reply", cause=error) from error
         if "authentication failed" in told:
             raise self._unavailable("knows no such user and password", error) from error
         stale = code is grpc.StatusCode.UNAUTHENTICATED or (

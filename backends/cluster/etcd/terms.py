@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.backends.cluster.checks import is_term
 from callboard.core.codec import decode, encode
 from callboard.core.errors import ClusterUnavailable, CodecError
-from callboard.core.notes.leases import LEASE_TTL_MAX_S
+from callboard.core.kv.leases import LEASE_TTL_MAX_S
 from callboard.core.records import Term
 
 from . import requests as ask
-from .acts import ROUNDS, EtcdActs, sent_before, whole_s
+from .operations import ROUNDS, EtcdOperations, sent_before, whole_s
 
 if TYPE_CHECKING:
     from .client import EtcdClient
@@ -23,22 +23,22 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 class _Held(NamedTuple):
-    """A term in force, its key as it was found, and the term of etcd's own leader then."""
+    """A current term, its key as read, and etcd's Raft term at that time."""
 
     term: Term
     kv: Any
     raft_term: int
 
 
-class EtcdTerms(EtcdActs):
+class EtcdTerms(EtcdOperations):
     """The election's part of `callboard.core.ports.ClusterBackend`."""
 
     def __init__(self, client: EtcdClient, renewals: EtcdClient) -> None:
-        """See `EtcdActs`."""
+        """See `EtcdOperations`."""
         super().__init__(client, renewals)
         self._term_key = self._at + b"term"
         self._doubtful: set[int] = set()
-        self._kept = ("", 0)  # of the last term that was granted or renewed here: its handle and lease
+        self._kept = ("", 0)  # the handle and lease of the last term granted or renewed here
 
     def _campaign(self, owner: str, ttl_s: float) -> Term | None:
         for doubtful in tuple(self._doubtful):  # its reply was lost, so it may hold a term that no node uses
@@ -47,7 +47,7 @@ class EtcdTerms(EtcdActs):
         found = self._act(do=[ask.get(self._term_key)]).found()
         if found is not None:
             if _term_of(found) is None:
-                self._remove(found, "no term, or one without an end")
+                self._remove(found, "not a leader term, or one without a lease")
             return None
         lease, granted_s = self._client.grant(whole_s(ttl_s))
         handle = secrets.token_hex(16)
@@ -79,7 +79,7 @@ class EtcdTerms(EtcdActs):
                 self._kept = (term.handle, lease)
                 return True
             lease = held.kv.lease
-        raise ClusterUnavailable(f"the term's lease on {self._shown} changed at every look")
+        raise ClusterUnavailable(f"the leader lease on {self._shown} was changed concurrently on every attempt")
 
     def _resign(self, term: Term) -> None:
         for _ in range(ROUNDS):
@@ -90,7 +90,7 @@ class EtcdTerms(EtcdActs):
             if self._act(same, do=[ask.delete(self._term_key)], client=self._renewals).held:
                 self._revoke(held.kv.lease, self._renewals)
                 return
-        raise ClusterUnavailable(f"the term's key on {self._shown} changed at every look")
+        raise ClusterUnavailable(f"the leader key on {self._shown} was changed concurrently on every attempt")
 
     def leader(self) -> Term | None:
         """Return the current term, or None."""
@@ -132,5 +132,5 @@ def _term_of(kv: Any) -> Term | None:
                 pass
     except CodecError:
         pass
-    _LOG.warning("the leader's key on etcd is none of callboard's, and counts as none: %r", bytes(kv.value[:60]))
+    _LOG.warning("the leader's key on etcd is not callboard's, and is ignored: %r", bytes(kv.value[:60]))
     return None

@@ -8,9 +8,9 @@ from __future__ import annotations
 from copy import copy
 from typing import TYPE_CHECKING, Any, Protocol, Self, cast
 
-from callboard.backends.cluster.follow import Follower
-from callboard.backends.cluster.notes import BOUNDS, NotesCluster
-from callboard.backends.store.sql.standing import StandingStore
+from callboard.backends.cluster.kv import BOUNDS, KvCluster
+from callboard.backends.cluster.subscriptions import Follower
+from callboard.backends.store.sql.direct_dispatch import DirectDispatchStore
 from callboard.core.records import Characteristics
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ class _Pooled(Protocol):
     pool: Pool[Any]
 
 
-class Link(StandingStore):
+class Link(DirectDispatchStore):
     """A server's key-value entries, on one connection that is opened on demand."""
 
     @property
@@ -35,11 +35,11 @@ class Link(StandingStore):
         """Return a copy with its own connection, which shares the entries and notifications."""
         other, database = copy(self), copy(self._database)
         cast("_Pooled", database).pool = self.pool.another()
-        other._database = database  # noqa: SLF001 - of this class
+        other._database = database  # noqa: SLF001 - same class
         return other
 
 
-class ServerCluster(NotesCluster):
+class ServerCluster(KvCluster):
     """`callboard.core.ports.ClusterBackend` in a server's database, for all who can reach it."""
 
     _keeps_member = True
@@ -90,7 +90,7 @@ class ServerCluster(NotesCluster):
         self._follower.hear(self._links[0].listen)
 
     def close(self) -> None:
-        """Close connections and end the threads; harmless when repeated."""
+        """Close connections and end the threads. Idempotent."""
         self._follower.close()
         self._closed = True
         for link in self._links:

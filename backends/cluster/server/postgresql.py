@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.cluster.base import guarded
-from callboard.backends.cluster.follow import POLL_S
-from callboard.backends.cluster.notes import TIMEOUT_S
+from callboard.backends.cluster.kv import TIMEOUT_S
+from callboard.backends.cluster.subscriptions import POLL_S
 from callboard.backends.store.sql.options import SqlStoreOptions
 from callboard.backends.store.sql.postgresql.address import PostgresqlAddress
 from callboard.backends.store.sql.postgresql.store import PostgresqlStore
 from callboard.backends.store.sql.statements import PREFIX, named
-from callboard.core.notes.cluster import CHANGED, KIND, SENT, TERMS, TOPIC
-from callboard.core.notes.leases import TERM
+from callboard.core.kv.cluster import CHANGED, KIND, SENT, TERMS, TOPIC
+from callboard.core.kv.leases import TERM
 
 from .backend import Link, ServerCluster
 
@@ -39,7 +39,7 @@ class _Link(Link, PostgresqlStore):
         self._database.get_ready = lambda _connection: None  # key-value entries use no sequence
         self._database.silent_s = timeout_s
         watch = _WATCH.replace(PREFIX, named(prefix, address.schema))
-        self._bells.watch = lambda connection, _topics: dict(connection.run(watch).fetchall())
+        self._notifier.watch = lambda connection, _topics: dict(connection.run(watch).fetchall())
 
 
 class PostgresqlCluster(ServerCluster):
@@ -57,8 +57,8 @@ class PostgresqlCluster(ServerCluster):
             poll_s: The poll interval, which bounds the delay after a lost notification.
 
         Raises:
-            InvalidArgument: Raised when the address can't be read.
-            ClusterUnavailable: Raised when the server can't be reached, or this user can't make the tables.
+            InvalidArgument: The address can't be read.
+            ClusterUnavailable: The server can't be reached, or this user can't make the tables.
         """
         address = PostgresqlAddress(url, CONNECT_TIMES * timeout_s)
         with guarded():

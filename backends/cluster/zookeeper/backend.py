@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.cluster.base import ClusterBase, too_many_locks, too_many_nodes
 from callboard.backends.cluster.checks import LOCKS_MAX, NODES_MAX
-from callboard.backends.cluster.follow import Follower
-from callboard.backends.cluster.nodeinfo import by_name, pack_info, unpack_info
+from callboard.backends.cluster.node_info import by_name, pack_info, unpack_info
+from callboard.backends.cluster.subscriptions import Follower
 from callboard.backends.extras import not_installed
 from callboard.core.errors import ClusterUnavailable
 from callboard.core.records import Characteristics, LockToken, NodeInfo, Term
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 TIMEOUT_S: Final = 2.0
 MAIN_S: Final = 4.0
-"""Timeout of the session that holds nothing: how soon a dead connection is given up."""
+"""The timeout of the main session, which holds no leases. It bounds the detection of a dead connection."""
 _OPEN_TRIES: Final = 5
 _LOG: Final = logging.getLogger(__name__)
 
@@ -71,7 +71,7 @@ class ZookeeperCluster(ClusterBase):
             limits=(
                 "what a dead process held ends up to a tick of the ensemble late, after 1 s and two ticks at least",
                 "locks and memberships end early when their holder closes, or reaches no server for 30 s or less",
-                f"broadcasts: the last {MESSAGES_MAX:,} or 10 minutes; who is further behind misses some",
+                f"broadcasts: the last {MESSAGES_MAX:,} or 10 minutes; slower readers miss some",
                 f"{LOCKS_MAX:,} locks, {NODES_MAX:,} nodes",
             ),
         )
@@ -103,7 +103,7 @@ class ZookeeperCluster(ClusterBase):
     # Locks
 
     def _acquire_lock(self, key: str, holder: str, ttl_s: float) -> LockToken | None:
-        """Take a lock for at most ttl_s; its holder gets the same lock again, for ttl_s from now.
+        """Acquire a lock for at most ttl_s. If the holder calls again, the lock is renewed for ttl_s.
 
         The token's ttl_s is what can be trusted: not longer than the session that holds the lock.
         """
@@ -163,7 +163,7 @@ class ZookeeperCluster(ClusterBase):
         self._follower.ring()
 
     def close(self) -> None:
-        """End the sessions, and so all that they hold, and the threads; harmless when repeated."""
+        """End the sessions, and so all that they hold, and the threads. Idempotent."""
         self._closed = True
         self._follower.close()
         self._alarms.close()
@@ -176,8 +176,8 @@ def open_zookeeper_cluster(url: str, timeout_s: float = TIMEOUT_S) -> ZookeeperC
     """Open the cluster on a ZooKeeper ensemble, creating it if necessary.
 
     Args:
-        url: see `callboard.backends.cluster.zookeeper.address.parse_address`.
-        timeout_s: how long connecting, and each answer, may take.
+        url: See `callboard.backends.cluster.zookeeper.address.parse_address`.
+        timeout_s: How long connecting, and each answer, may take.
 
     Raises:
         InvalidArgument: The address is not a valid ZooKeeper address.
@@ -200,7 +200,7 @@ def _open(session: Session, address: ZookeeperAddress) -> str:
         _, found = session.ask(sync(address.base), get(address.base))
         data = b"" if isinstance(found, Exception) else found[0]
         if data and not ID.match(data):
-            raise ClusterUnavailable(f"{address.shown} holds something that is no cluster of callboard's; name another")
+            raise ClusterUnavailable(f"{address.shown} holds something that is not a callboard cluster; name another")
         cluster_id = data.decode()
         if cluster_id and _is_whole(session, Paths(address.base, cluster_id)):
             return cluster_id
@@ -240,6 +240,6 @@ def _info_of(name: str, found: Any) -> NodeInfo | None:
     grant = read_grant(found)
     info = None if grant is None else unpack_info(grant.body)
     if info is None or hashed(info.boot_id) != name:
-        _LOG.warning("a node in the cluster is none of ours, left out: %s", name[:64])
+        _LOG.warning("a node's record in the cluster is malformed, left out: %s", name[:64])
         return None
     return info

@@ -1,4 +1,4 @@
-"""What the memory store's acts share: the table, its lock, its clock and its bells."""
+"""The state that the memory store's operations share: table, lock, clock and notifier."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ import threading
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from callboard.backends.bells import Bells
+from callboard.backends.notifier import Notifier
 from callboard.backends.store.refusals import StoreClosed
 from callboard.core.errors import QueueFull
-from callboard.core.leading.standing import may_be_given
+from callboard.core.leader.direct_dispatch import may_be_given
 from callboard.core.records import PushReceipt, Released, SessionView
-from callboard.core.storing.ids import flow_of
-from callboard.core.storing.storeclock import drop_anchor, now_s
+from callboard.core.storage.ids import flow_of
+from callboard.core.storage.store_clock import drop_anchor, now_s
 
-from .standing import hand, taker_of
+from .direct_dispatch import hand, taker_of
 from .table import Table
 
 if TYPE_CHECKING:
@@ -22,22 +22,25 @@ if TYPE_CHECKING:
 
     from callboard.core.ports import Clock
     from callboard.core.records import NewJob, SessionId
-    from callboard.core.storing.retention import Retention
+    from callboard.core.storage.retention import Retention
 
     from .rows import JobRow
 
 
 class MemoryBase:
-    """Every public act takes the lock once; bells are rung under it, and heard on their own thread."""
+    """The base of all operations.
+
+    Each takes the lock once and notifies under it. Listeners run on the notifier's thread.
+    """
 
     def __init__(self, max_jobs: int, clock: Clock, aging_s: float, retention: Retention) -> None:
-        """An empty store."""
+        """Create an empty store."""
         self._lock = threading.Lock()
         self._clock = clock
         self._anchor = drop_anchor("", clock.boot_s(), clock.wall_s())
         self._max_jobs = max_jobs
-        self._bells = Bells("callboard-memory-bells")
-        self._table = Table(aging_s, retention, lambda topic: self._bells.ring(topic))  # noqa: PLW0108 - a simulation has other bells
+        self._notifier = Notifier("callboard-memory-bells")
+        self._table = Table(aging_s, retention, lambda topic: self._notifier.ring(topic))  # noqa: PLW0108 - simulations replace the notifier
         self._closed = False
 
     def _now_ms(self) -> int:
@@ -49,7 +52,7 @@ class MemoryBase:
         return self._table
 
     def _write(self, table: Table, jobs: Sequence[NewJob], now_ms: int, *, orders: bool = False) -> PushReceipt:
-        """Write new jobs, all or none; with `orders`, a lone one may go where the waiting leader said."""
+        """Write new jobs atomically. With `orders`, a single job may be dispatched directly."""
         ids: list[str] = []
         new: dict[str, NewJob] = {}
         holders: dict[str, str] = {}
@@ -75,20 +78,20 @@ class MemoryBase:
             if (queue := table.queues.get(name)) is not None and queue.refuses(count):
                 raise QueueFull(f"queue {name} may have {queue.limits.max_depth:,} jobs waiting, and {count:,} more "
                                 "don't fit; push again later, or raise its max_depth")
-        listened = self._bells.topics() if orders and table.waiting and may_be_given(tuple(new.values())) else ()
+        listened = self._notifier.topics() if orders and table.waiting and may_be_given(tuple(new.values())) else ()
         for job in new.values():
             taker = taker_of(table, job.queue, now_ms, listened) if listened else None
             row = table.insert(job, now_ms)
             if taker is not None:
-                self._bells.ring(hand(table, row, taker, now_ms))
+                self._notifier.ring(hand(table, row, taker, now_ms))
         return PushReceipt(tuple(ids), len(new), self._wake_leader(table))
 
     def _wake_leader(self, table: Table, *, room: bool = False) -> bool:
-        """Ring the leader, if it waits, for a ready job in a queue that it saw empty.
+        """Notify the waiting leader if a job became ready in a queue that it saw empty.
 
         Args:
-            table: what the act has changed.
-            room: the act made room on a node, or opened a queue: any ready job is a reason.
+            table: The table after the operation.
+            room: Notify for any ready job, because the operation freed capacity or resumed a queue.
         """
         made_ready, table.made_ready = table.made_ready, set()
         if not table.waiting:
@@ -97,14 +100,14 @@ class MemoryBase:
         if not fresh and not (room and any(queue.has_waiting() for queue in table.queues.values())):
             return False
         table.waiting = False
-        self._bells.ring("leader")
+        self._notifier.ring("leader")
         return True
 
     def _stop(self, row: JobRow) -> None:
         """Ask the node of a running job to stop it."""
         row.cancel_asked = True
-        self._bells.ring(f"session-{row.session}")
-        self._bells.ring("nodes")  # which a node's Heartbeat hears, who tells it what to stop
+        self._notifier.ring(f"session-{row.session}")
+        self._notifier.ring("nodes")  # the node's Heartbeat listens, and passes on which jobs to stop
 
     def _end(self, table: Table, session: SessionId, reason: str) -> Released:
         row = table.sessions.get(session)
@@ -112,11 +115,11 @@ class MemoryBase:
             return Released(0, 0)
         released = table.end(row, self._now_ms(), reason)
         self._wake_leader(table, room=True)
-        self._bells.ring(f"session-{session}")
+        self._notifier.ring(f"session-{session}")
         return released
 
 
 def views(table: Table, since: int = 0) -> tuple[SessionView, ...]:
-    """Live sessions as the leader sees them; `since`: only those that have changed after this number."""
+    """Return the leader's views of live sessions: all, or those changed after the change number `since`."""
     rows = [table.sessions[one] for one in table.changes.since(since)] if since else table.sessions.values()
     return tuple(row.view(draining=table.drains(row.info.node)) for row in rows)

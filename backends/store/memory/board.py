@@ -1,38 +1,38 @@
-"""What the operators' page reads of the memory store."""
+"""The dashboard's reads of the memory store."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
-from callboard.core.records import JobsInOrder, JobState, Lines, PageMark, Waiter, WaitingCount
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.storing.lines import FOR_GATE, SPANS
+from callboard.core.records import JobsInOrder, JobState, PageMark, Waiter, WaitingCount, WaitLists
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.wait_lists import FOR_GATE, SPANS
 
 from .base import MemoryBase
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from callboard.core.records import Front, NewJob
+    from callboard.core.records import ListHead, NewJob
 
     from .rows import JobRow
     from .table import Table
 
 
 class BoardReads(MemoryBase):
-    """`callboard.core.ports.BoardStore`, and `LineStore`."""
+    """`callboard.core.ports.BoardStore`, and `WaitListStore`."""
 
     def in_order(
         self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
     ) -> JobsInOrder:
-        """Jobs of one state in its own order; it looks at those that match only."""
+        """Return a page of jobs in their state's natural order. Only matching jobs count as scanned."""
         refusals.check_order(state, queue, limit)
         return self._page(state, limit, after, lambda job: queue in {None, job.queue},
                           backwards=state is not JobState.READY and state not in SPANS)
 
     def workflows(self, state: JobState, limit: int, after: PageMark | None = None) -> JobsInOrder:
-        """Workflows' own jobs of one state."""
+        """Return a page of workflows' own jobs in one state."""
         refusals.check_workflows(state, limit)
         return self._page(state, limit, after, lambda job: job.name == FLOW_NAME, backwards=True)
 
@@ -51,17 +51,17 @@ class BoardReads(MemoryBase):
             return JobsInOrder(records, marks[-1] if len(found) > limit else None, len(marks))
 
     def waiting(self) -> tuple[WaitingCount, ...]:
-        """How many jobs of each queue wait for something else than time."""
+        """Count each queue's jobs that wait for other jobs or for admission."""
         with self._lock:
             found = [(row.job.queue, row.line.startswith(FOR_GATE)) for row in _of(self._open(), JobState.WAITING)]
             return tuple(WaitingCount(queue, found.count((queue, False)), found.count((queue, True)))
                          for queue in sorted({queue for queue, _ in found}))
 
-    def lines(self, fronts: Sequence[Front], *, lengths_of: str = "") -> Lines:
-        """The first jobs of lines, and the lengths of those of a kind."""
+    def lines(self, fronts: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
+        """Return the heads of wait lists, and the lengths of the lists with the prefix `lengths_of`."""
         with self._lock:
             table = self._open()
-            return Lines(
+            return WaitLists(
                 tuple(tuple(Waiter(row.job.id, row.job.queue, row.place, row.due_ms, row.job.gate)
                             for row in table.first_of(*front)) for front in fronts),
                 {line: len(rows) for line, rows in table.lines.items() if lengths_of and line.startswith(lengths_of)})

@@ -1,16 +1,17 @@
-"""A node's acts on the memory store."""
+"""A node's operations on the memory store."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
-from callboard.core.leading.shelves import pack_known
-from callboard.core.leading.standing import given_topic
+from callboard.core.execution.prefetch import Handful
+from callboard.core.kv.runs import PROGRESS, put_progress
+from callboard.core.kv.slots import DESIRED, EVERY_NODE, orders_of
+from callboard.core.kv.values import ByIds
+from callboard.core.leader.direct_dispatch import given_topic
+from callboard.core.leader.unroutable import pack_known
 from callboard.core.lifecycle import HELD, Event, event_of
-from callboard.core.notes.runs import PROGRESS, put_progress
-from callboard.core.notes.slots import DESIRED, EVERY_NODE, orders_of
-from callboard.core.notes.values import These
 from callboard.core.records import (
     BeatReply,
     CancelRequest,
@@ -24,11 +25,10 @@ from callboard.core.records import (
     jobs_in,
     outcomes_in,
 )
-from callboard.core.running.prefetch import Handful
-from callboard.core.storing.enderrors import CLOSED, error_at_end
-from callboard.core.storing.hands import hands_of
-from callboard.core.storing.history import has_slept, runs_in
-from callboard.core.storing.placing import Spot
+from callboard.core.storage.assignments import hands_of
+from callboard.core.storage.end_errors import CLOSED, error_at_end
+from callboard.core.storage.history import has_slept, runs_in
+from callboard.core.storage.placement import Spot
 
 from .base import MemoryBase
 from .rows import SessionRow
@@ -36,20 +36,20 @@ from .rows import SessionRow
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from callboard.core.ports import Bell
+    from callboard.core.ports import Subscription
     from callboard.core.records import Completed, NodeInfo, Outcome, PoolReport, TakenJob
 
     from .rows import JobRow
     from .table import Table
 
 
-class NodeActs(MemoryBase):
+class NodeOperations(MemoryBase):
     """`callboard.core.ports.NodeStore`."""
 
     def open_session(
         self, info: NodeInfo, ttl_s: float, pools: Sequence[PoolReport], known: Collection[str] = ()
     ) -> SessionId:
-        """Begin a life of a node; the same boot id again gets the session that it has."""
+        """Open a session for a node. The same boot id gets its existing session."""
         with self._lock:
             table = self._open()
             live = table.session_of_node.get(info.node)
@@ -57,7 +57,7 @@ class NodeActs(MemoryBase):
                 if live.info.boot_id != info.boot_id:
                     raise refusals.name_taken(info.node, live.info.pid, live.info.host, live.ttl_s)
                 live.ttl_s, live.known = ttl_s, pack_known(known)
-                live.counter += 1  # a sign of life: the node goes by the answer as by a beat's
+                live.counter += 1  # the node treats the reply as that of a heartbeat
                 live.heard_ms = self._now_ms()
                 table.changes.note(live.session)
                 self._replace_pools(table, live, pools)
@@ -70,7 +70,7 @@ class NodeActs(MemoryBase):
             return row.session
 
     def beat(self, session: SessionId, pools: Sequence[PoolReport]) -> BeatReply:
-        """Move the session's counter and replace its pools' reports."""
+        """Increment the session's heartbeat counter and replace its pool reports."""
         with self._lock:
             table = self._open()
             row = table.live_session(session)
@@ -79,7 +79,7 @@ class NodeActs(MemoryBase):
             self._replace_pools(table, row, pools)
             node = row.info.node
             queues = {share.queue for pool in row.pools.values() for share in pool.queues}
-            notes = table.notes.find(These(DESIRED, (EVERY_NODE, node)), row.heard_ms)
+            notes = table.notes.find(ByIds(DESIRED, (EVERY_NODE, node)), row.heard_ms)
             desired, unreadable = orders_of([(note.id, note.data) for note in notes], queues)
             cancels = [CancelRequest(job.job.id, job.token) for job in row.held.values()
                        if job.cancel_asked and job.token is not None]
@@ -88,7 +88,7 @@ class NodeActs(MemoryBase):
             return BeatReply(desired, table.drains(node), tuple(cancels), waiting, running, unreadable)
 
     def report(self, session: SessionId, pools: Sequence[PoolReport]) -> None:
-        """Replace the pools' reports between two beats."""
+        """Replace the pool reports between heartbeats."""
         with self._lock:
             table = self._open()
             self._replace_pools(table, table.live_session(session), pools)
@@ -114,8 +114,8 @@ class NodeActs(MemoryBase):
                 found.append(job)
             return TakenJobs(hands_of(job.taken(job.token) for job in found if job.token is not None))
 
-    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Bell:
-        """Call back with each job that a push gave to this pool."""
+    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Subscription:
+        """Call back with each job that is dispatched directly to this pool."""
         def tell() -> None:
             with self._lock:
                 row = self._table.sessions.get(session)
@@ -123,11 +123,11 @@ class NodeActs(MemoryBase):
             for job in given:
                 callback(job)
 
-        return self._bells.listen(given_topic(session, pool), tell)
+        return self._notifier.listen(given_topic(session, pool), tell)
 
     def finish(self, session: SessionId, outcomes: Sequence[Outcome | Completed]) -> FinishReceipt:
         """Apply outcomes whose token matches, each at most once; the others are stale."""
-        del session  # the token says enough: it was issued to one session
+        del session  # the token suffices: it was issued to one session
         with self._lock:
             table = self._open()
             now_ms = self._now_ms()
@@ -146,7 +146,7 @@ class NodeActs(MemoryBase):
     def mark_started(
         self, session: SessionId, jobs: Sequence[Held], meanwhile: Callable[[], None] | None = None
     ) -> tuple[Held, ...]:
-        """Note that these runs have begun; returns those that were refused."""
+        """Record that these executions have started, and return those that were refused."""
         del meanwhile  # there is no server
         with self._lock:
             table = self._open()
@@ -185,7 +185,7 @@ def _may_end(row: JobRow, outcome: Outcome) -> bool:
 
 
 def _has_ended(row: JobRow, outcome: Outcome) -> bool:
-    """This very outcome was applied before: its reply was lost."""
+    """Return True if this outcome was already applied and its reply was lost."""
     return row.job.id == outcome.held.id and row.token == outcome.held.token and row.done is outcome.kind
 
 

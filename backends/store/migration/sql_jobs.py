@@ -1,4 +1,4 @@
-"""The jobs of an old SQL store: read from its table, and written into today's. `jobs.py` decides what each becomes."""
+"""Copying an old SQL store's jobs into the current tables. `jobs.py` converts each job."""
 
 from __future__ import annotations
 
@@ -7,27 +7,26 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store.sql.expiries import EXPIRES
-from callboard.backends.store.sql.jobrow import NOTED
+from callboard.backends.store.sql.job_row import NOTED
+from callboard.core.kv.values import Put
 from callboard.core.lifecycle import stops
-from callboard.core.notes.values import Put
 from callboard.core.records import Backoff, JobState, ProgressView, Step, Token, UniqueUntil
-from callboard.core.storing.hands import parts_of
-from callboard.core.storing.history import add_run
-from callboard.core.storing.news import GATE
-from callboard.core.storing.options import PackOptions, pack_options
-from callboard.core.storing.packs import ref_of
-from callboard.core.storing.placing import Spot
+from callboard.core.storage.assignments import parts_of
+from callboard.core.storage.batches import BatchOptions, pack_options, ref_of
+from callboard.core.storage.change_feed import GATE
+from callboard.core.storage.history import add_run
+from callboard.core.storage.placement import Spot
 
 from .entries import JOBS
 from .jobs import (
-    HOLDERS_NEWS,
+    HOLDER_STATES,
     PROGRESS_MAX,
     WHY_ENDED,
     End,
     LastRun,
     Life,
-    OldGate,
     OldJob,
+    OldKeySpec,
     Scene,
     asked_ms,
     counts_of,
@@ -58,11 +57,11 @@ _READ: Final = (
 )
 _RUN: Final = "epoch, hand, hand_place, node, assigned_ms, taken_ms, started_ms"
 _COUNTED: Final = ("delayed", "ready", "assigned", "running", "failed", "finished")
-"""Counted anew as the jobs are written."""
+"""The counters that are recomputed as the jobs are written."""
 
 
 class SqlJobs:
-    """The part of the copy that has the jobs. Each of its acts runs in a batch's transaction."""
+    """The migration's part for jobs. Each method runs in a batch's transaction."""
 
     def __init__(self, link: Link, write_notes: Callable[[Sequence[Put]], None]) -> None:
         """Work through this connection."""
@@ -71,10 +70,10 @@ class SqlJobs:
         self._counts = "queues" if link.dialect == "sqlite" else "counts"
 
     def copy(self, ledger: Ledger) -> Ledger:
-        """Copy the next jobs; the ledger after that."""
+        """Copy the next jobs, and return the updated ledger."""
         link = self._link
         if not ledger.cursor:
-            link.ask(f"SELECT count(*) FROM callboard_{self._counts}{link.surely}")  # noqa: S608 - our own words
+            link.ask(f"SELECT count(*) FROM callboard_{self._counts}{link.surely}")  # noqa: S608 - constants only
             zeros = ", ".join(f"{self._column(name)} = 0" for name in _COUNTED)
             link.ask(f"UPDATE callboard_{self._counts} SET {zeros}")  # noqa: S608 - as above
         scene = self._scene()
@@ -96,7 +95,7 @@ class SqlJobs:
 
     @cached_property
     def _asked_ms(self) -> Mapping[str, int]:
-        """These news stay as they are until the last job is copied."""
+        """The admission requests in the change feed, which are fixed until the last job is copied."""
         return asked_ms(self._link.ask("SELECT id, state, data FROM callboard_news WHERE state = ? AND id <> ? "
                                        "ORDER BY n", int(JobState.WAITING), GATE))
 
@@ -123,16 +122,16 @@ class SqlJobs:
     def _insert(self, into: str, rows: Sequence[tuple[object, ...]]) -> None:
         if rows:
             values = ", ".join("?" * len(rows[0]))
-            self._link.many(f"INSERT INTO callboard_{into} VALUES ({values})", rows)  # noqa: S608 - our own words
+            self._link.many(f"INSERT INTO callboard_{into} VALUES ({values})", rows)  # noqa: S608 - constants only
 
     def _count(self, jobs: Sequence[Carried]) -> None:
-        """Where a queue's counters are spread over rows, into its first."""
+        """Add the jobs to their queues' counters, in the first shard if those are sharded."""
         ask, table = self._link.ask, f"callboard_{self._counts}"
         row = "queue = ?" if self._counts == "queues" else "queue = ? AND shard = 0"
         for queue, counts in counts_of(jobs).items():
             if not ask("SELECT 1 FROM callboard_queues WHERE queue = ?", queue):
                 self._insert("queues (queue)", [(queue,)])
-            if not ask(f"SELECT 1 FROM {table} WHERE {row}", queue):  # noqa: S608 - our own words
+            if not ask(f"SELECT 1 FROM {table} WHERE {row}", queue):  # noqa: S608 - constants only
                 names = [self._column(name) for name in ("shard", *_COUNTED, "completed", "cancelled")]
                 self._insert(f"counts (queue, {', '.join(names)})", [(queue, *[0] * len(names))])
             sums = ", ".join(f"{name} = {name} + ?" for name in map(self._column, counts))
@@ -142,7 +141,7 @@ class SqlJobs:
         return f"`{name}`" if self._link.dialect == "mariadb" else name
 
     def _close(self, now_ms: int) -> None:
-        """End the old sessions, with what they had ordered; drop the news and keys that are over."""
+        """End the old sessions and dispatch rules, and drop obsolete change feed entries and unique keys."""
         ask = self._link.ask
         ask("UPDATE callboard_sessions SET ended_ms = ?, ended_reason = ? WHERE ended_ms IS NULL", now_ms, WHY_ENDED)
         ask("DELETE FROM callboard_pools")
@@ -153,7 +152,7 @@ class SqlJobs:
             ask("UPDATE callboard_bell SET waiting = 0")
             ask("UPDATE callboard_queues SET standing = NULL")
         ask("DELETE FROM callboard_news WHERE substr(id, 1, 1) = ? AND (id = ? OR state NOT IN (?, ?))",
-            GATE, GATE, *map(int, HOLDERS_NEWS))
+            GATE, GATE, *map(int, HOLDER_STATES))
         # A job whose id or key was damaged could never free its key.
         ask("DELETE FROM callboard_keys WHERE until_ms IS NULL AND NOT EXISTS ("
             "SELECT 1 FROM callboard_packs p JOIN callboard_waits w ON w.pack = p.pack "
@@ -169,7 +168,7 @@ def _rows(source: int) -> Rows[OldJob]:
 
 
 def job_tables(source: int) -> list[str]:
-    """The old tables that this part reads."""
+    """Return the old tables that this part reads."""
     return ["jobs", "gated"] if source >= _GATED_SINCE else ["jobs"]
 
 
@@ -179,8 +178,8 @@ def _old_job(*row: Any) -> OldJob:
      attempts, losses, doubts, step, error, history, epoch, seq, node, assigned_ms, taken_ms, started_ms, fraction,
      message, progress_ms, remembered, *gate) = row
     sound = 0 <= until < len(UniqueUntil)
-    options = PackOptions(max_attempts, timeout_s, None if backoff is None else Backoff(*_BACKOFF.unpack(backoff)),
-                          bool(hook), bool(once), result_ttl_ms, UniqueUntil(until) if sound else UniqueUntil.DONE)
+    options = BatchOptions(max_attempts, timeout_s, None if backoff is None else Backoff(*_BACKOFF.unpack(backoff)),
+                           bool(hook), bool(once), result_ttl_ms, UniqueUntil(until) if sound else UniqueUntil.DONE)
     run = None if epoch is None or seq is None else LastRun(
         Token(epoch, seq), mended(node or ""), assigned_ms, taken_ms, started_ms)
     said = None if progress_ms is None else ProgressView(fraction, mended(message or "")[:PROGRESS_MAX], progress_ms)
@@ -188,11 +187,11 @@ def _old_job(*row: Any) -> OldJob:
         ref, job_id, JobState(state), queue, name, priority, rank, due_ms, pushed_ms, finished_ms, expires_ms, unique,
         options, body, Life(attempts, losses, doubts, Step(step), error, history, run), session, bool(cancel), result,
         result_until_ms, said, remembered, bool(awaited & _GATED),
-        OldGate(*gate) if gate and gate[0] is not None else None, "" if sound else "its options can't be read"))
+        OldKeySpec(*gate) if gate and gate[0] is not None else None, "" if sound else "its options can't be read"))
 
 
 def _run(run: LastRun | None) -> tuple[object, ...]:
-    """The columns of `_RUN`. An old token is taken for a hand and a place in it, and so stays what it was."""
+    """Return the columns of `_RUN`. The old token keeps its value, split into an assignment and an offset."""
     if run is None:
         return (None,) * 7
     return (*parts_of(run.token), run.node or None, run.assigned_ms, run.taken_ms,

@@ -1,4 +1,4 @@
-"""What is believed of the jobs that scripts answer with."""
+"""Validation and decoding of the jobs in script replies."""
 
 from __future__ import annotations
 
@@ -8,15 +8,14 @@ from typing import TYPE_CHECKING, Any, Final
 import msgpack
 
 from callboard.core.errors import CodecError, StoreError
+from callboard.core.kv.runs import progress_in
 from callboard.core.lifecycle import attempt_number
-from callboard.core.notes.runs import progress_in
-from callboard.core.records import Hand, JobRecord, JobState, RunRecord, Step, TakenJob, Token
-from callboard.core.storing.hands import HAND_PLACES, token_of
-from callboard.core.storing.history import HISTORY_MAX, HISTORY_MAX_BYTES
-from callboard.core.storing.ids import split_id
-from callboard.core.storing.options import PackOptions, unpack_options
-from callboard.core.storing.packs import ref_of, split_pieces
-from callboard.core.storing.placing import known_expiry_ms
+from callboard.core.records import AssignedRange, JobRecord, JobState, RunRecord, Step, TakenJob, Token
+from callboard.core.storage.assignments import HAND_PLACES, token_of
+from callboard.core.storage.batches import BatchOptions, ref_of, split_pieces, unpack_options
+from callboard.core.storage.history import HISTORY_MAX, HISTORY_MAX_BYTES
+from callboard.core.storage.ids import split_id
+from callboard.core.storage.placement import known_expiry_ms
 
 from .values import ID_AT, part_of, shown_text, span_of
 
@@ -29,21 +28,21 @@ _NO_PACK: Final[Any] = (None,) * _PACK_PARTS
 _BODIES: Final = (bytes, int)
 _HANDLE: Final = Step.HANDLE
 _make: Final = tuple.__new__
-"""A NamedTuple of all its values, in a third of the time."""
+"""A NamedTuple constructor that takes a third of the usual time."""
 
 
 def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: int | None = None) -> TakenJob:
-    """What a node gets of what handing.lua shows: the hot path. With its `place` in a pack of many it has no body.
+    """Decode a job from handing.lua (the hot path). Given its `place` in a multi-job batch, it gets no body.
 
     Raises:
-        CodecError: Raised when the bytes are none of ours.
+        CodecError: The data is malformed.
     """
     found = _unpack(pack)
     found = found[:_PACK_PARTS] if type(found) is list and len(found) >= _PACK_PARTS else _NO_PACK
     number, _, _, queue, name, _, due_ms, pushed_ms, _, _, gate, packed, _, body = found
     if not (type(number) is type(due_ms) is type(pushed_ms) is int and type(body) in _BODIES
             and type(name) is type(queue) is type(packed) is bytes):  # a `match` takes three times as long
-        raise CodecError("its pack can't be read")
+        raise CodecError("its job batch can't be read")
     try:
         named, queue_name, options = _shared(name, queue, packed)
         job_id = (run[ID_AT:] if place is None else run[ID_AT:-1] + run[14:18]).decode()
@@ -67,7 +66,7 @@ def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: 
 
 
 def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[bytes, ...] | None]]:
-    """A run of a pack of many, cut where its bodies can't be read: each part's name, and its bodies or None."""
+    """Split a multi-job batch's range at unreadable bodies. Return each part's name, and its bodies or None."""
     parts: list[tuple[int, int, tuple[bytes, ...] | None]] = []
     for data, pieces, start, stop in slices:
         bodies = split_pieces(data, pieces, start, stop) if data or (data == b"" and pieces == 1) else None
@@ -80,22 +79,23 @@ def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[
     return [(part_of(run, start, stop), bodies) for start, stop, bodies in parts]
 
 
-def taken_hand(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, bodies: tuple[bytes, ...] | None) -> Hand:
-    """One of these parts.
+def taken_range(run: bytes, epoch: int, hand: int, pack: bytes, more: Any,
+                bodies: tuple[bytes, ...] | None) -> AssignedRange:
+    """Decode one part from `taken_parts`.
 
     Raises:
-        CodecError: Raised when the bytes are none of ours.
+        CodecError: The data is malformed.
     """
     job = taken_job(run, epoch, hand, pack, more, int(run[14:18], 16))
     if bodies is None:
         raise CodecError("its arguments are missing, or cut")
     if split_id(job.id) is None:
-        raise CodecError("its pack's id is none that counts")
-    return Hand(job._replace(body=bodies[0]), bodies)
+        raise CodecError("its job batch has an invalid id")
+    return AssignedRange(job._replace(body=bodies[0]), bodies)
 
 
 def _life(data: bytes) -> tuple[int, int, int, Step, int]:
-    """Which attempt it is, losses, doubts, the step, and when it was due."""
+    """Decode the attempt number, losses, unconfirmed starts, step and due time."""
     match _unpack(data):
         case [int() as attempts, int() as losses, int() as doubts, 0 | 1 as step, int(), int() as due_ms, *_]:
             return attempt_number(attempts, Step(step)), losses, doubts, Step(step), due_ms
@@ -104,7 +104,7 @@ def _life(data: bytes) -> tuple[int, int, int, Step, int]:
 
 
 def given_job(said: bytes) -> TakenJob | None:
-    """The job that a push gave, as standing.lua tells it; None: there is none, or `take` will see to it."""
+    """Decode a job dispatched by standing.lua. Return None if there is none, or if `take` must handle it."""
     try:
         match _unpack(said) if said else None:
             case [bytes() as run, int() as epoch, int() as hand, bytes() as pack,
@@ -117,24 +117,24 @@ def given_job(said: bytes) -> TakenJob | None:
 
 
 @lru_cache(maxsize=4096)
-def _shared(name: bytes, queue: bytes, packed: bytes) -> tuple[str, str, PackOptions]:
-    """What many packs have in common; few occur."""
+def _shared(name: bytes, queue: bytes, packed: bytes) -> tuple[str, str, BatchOptions]:
+    """Decode the fields that many batches share. Few distinct values occur."""
     options = unpack_options(packed)
     if options is None:
-        raise CodecError("its pack or its options can't be read")
+        raise CodecError("its job batch or its options can't be read")
     return name.decode(), queue.decode(), options
 
 
 def id_in(run: bytes) -> str:
-    """The id of a run's first job, as it is shown."""
+    """Return the displayed id of a range's first job."""
     return shown_text(run[ID_AT:-1] + run[14:18] if span_of(run) else run[ID_AT:])
 
 
 def job_record(found: Sequence[Any]) -> JobRecord:
-    """What an operator sees, as records.lua tells it; of a job that another program wrote over, what can be read.
+    """Decode a record from records.lua, keeping the readable parts if another program overwrote some.
 
     Raises:
-        StoreError: Raised when the bytes of its pack are none of ours.
+        StoreError: The job's batch is malformed.
     """
     job_id = shown_text(found[0])
     try:
@@ -142,7 +142,7 @@ def job_record(found: Sequence[Any]) -> JobRecord:
         number, _, _, queue, name, priority, _, pushed_ms, _, unique, gate, packed, _, body, *_ = _unpack(pack)
         (state, attempts, losses, doubts, due_ms, expires_ms, finished_ms, kept_ms, epoch, hand, place_in_hand,
          assigned_ms, taken_ms, started_ms, place, place_in_pack) = map(int, numbers)
-        options, named = unpack_options(packed) or PackOptions(), shown_text(name)
+        options, named = unpack_options(packed) or BatchOptions(), shown_text(name)
         token = token_of(epoch, hand, place_in_hand) if epoch else None
         runs = _history(history)
         return JobRecord(
@@ -157,12 +157,12 @@ def job_record(found: Sequence[Any]) -> JobRecord:
             history=runs, ref=ref_of(int(number), place_in_pack), stored_name=options.sealed_name or named,
             line=shown_text(line), place=place, gate=gate if isinstance(gate, bytes) else None)
     except (ValueError, TypeError, AttributeError, OverflowError, CodecError) as problem:
-        raise StoreError(f"the pack of job {job_id[:_TEXT_MAX]!r} in the job store can't be read: another program has "
+        raise StoreError(f"the batch of job {job_id[:_TEXT_MAX]!r} in the job store can't be read: another program has "
                          "written it", job=job_id, cause=problem) from problem
 
 
 def _history(data: bytes) -> tuple[RunRecord, ...]:
-    """Empty where it is none of ours: that hides nothing else."""
+    """Decode a history. A malformed one is empty, so that the rest of the job stays visible."""
     if not data or len(data) > HISTORY_MAX_BYTES:
         return ()
     try:
@@ -178,8 +178,8 @@ def _run(found: Any) -> RunRecord:
 
 
 def _unpack(data: bytes) -> Any:
-    """What a script has packed: its strings are bytes."""
+    """Decode msgpack from a script. Its strings are bytes."""
     try:
         return msgpack.unpackb(data, raw=True, strict_map_key=False)
     except (ValueError, TypeError, msgpack.UnpackException, msgpack.StackError) as problem:
-        raise CodecError(f"it was not packed by a script of ours: {problem}", cause=problem) from problem
+        raise CodecError(f"it was not encoded by a callboard script: {problem}", cause=problem) from problem

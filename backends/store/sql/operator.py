@@ -1,26 +1,25 @@
-"""What operators order."""
+"""Admin commands."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from callboard.backends.store import refusals
+from callboard.core.kv.slots import DRAINING
 from callboard.core.lifecycle import LIVE, Event
-from callboard.core.limits.lines import is_of_tenant
-from callboard.core.notes.slots import DRAINING
+from callboard.core.limits.wait_lists import is_of_tenant
 from callboard.core.records import CancelResult, JobState, Retried, UniqueUntil
-from callboard.core.storing.lines import SPANS
-from callboard.core.storing.packs import ref_of
+from callboard.core.storage.batches import ref_of
+from callboard.core.storage.wait_lists import SPANS
 
-from .again import again
 from .changes import Changes
 from .columns import new_version
-from .cuts import Table
 from .dialect import Fence
-from .finding import LIVING, by_id, by_ref
+from .job_locks import LIVING, by_id, by_ref
 from .producer import take_key
+from .range_cuts import Table
 from .spans import ready_spans
-from .tx import Part, Tx
+from .tx import Part, Tx, again
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -28,24 +27,24 @@ if TYPE_CHECKING:
     from callboard.core.ports.operators import Told
     from callboard.core.records import QueueLimits, Token
 
-    from .jobrow import JobRow
+    from .job_row import JobRow
 
 T = TypeVar("T")
 _Run = tuple[int, int, int]
-"""pack, first, till."""
+"""A range as (pack, first, till)."""
 
 BATCH_ROWS: Final = 2_000
-"""Rows of one transaction where an order concerns any number: others get their turn in between."""
+"""Rows per transaction of a bulk command, so that other writers can run in between."""
 _LOOK_AT: Final = 10_000
-"""Rows that one statement reads where no index has them by queue: of all queues' it would take too long."""
+"""Rows per statement when scanning an index that covers all queues. Reading it whole would take too long."""
 _BEFORE_ALL: Final = (-(1 << 63), 0, 0)
 _PURGED: Final = LIVE - {JobState.RUNNING}
 _ANY_TERM: Final = -1
-"""Each term of an adopted cluster is newer."""
+"""A term number below every term of an adopted cluster."""
 
 
 class OperatorPart(Part):
-    """`callboard.core.ports.OperatorStore`, the orders."""
+    """The commands of `callboard.core.ports.OperatorStore`."""
 
     @again
     def retry_failed(self, job_id: str, token: Token | None) -> None:
@@ -72,7 +71,7 @@ class OperatorPart(Part):
     def retry_all_failed(
         self, queue: str | None = None, *, until_ms: int | None = None, told: Told | None = None
     ) -> Retried:
-        """In transactions of 2,000 jobs each."""
+        """Retry failed jobs in transactions of 2,000."""
         retried = kept = 0
         for found in self._failed(queue, until_ms, told):
             done = self._retry(found)
@@ -90,14 +89,14 @@ class OperatorPart(Part):
         self, job_ids: Sequence[str] | None, queue: str | None = None, *, until_ms: int | None = None,
         told: Told | None = None,
     ) -> int:
-        """In transactions of 2,000 jobs each."""
+        """Forget failed jobs in transactions of 2,000."""
         if job_ids is None:
             return sum(self._forget_found(found) for found in self._failed(queue, until_ms, told))
         unique_ids = sorted(set(job_ids))
         return sum(self._forget(part, queue) for part in _slices(unique_ids, told))
 
     def _failed(self, queue: str | None, until_ms: int | None, told: Told | None) -> Iterator[list[int]]:
-        """Slices of those that failed until then."""
+        """Yield chunks of the refs of jobs that failed up to `until_ms`."""
         with self._look() as tx:
             last_ms = tx.now_ms if until_ms is None else until_ms
         place = _BEFORE_ALL
@@ -136,16 +135,16 @@ class OperatorPart(Part):
             return CancelResult.CANCELLED
 
     def purge(self, queue: str, told: Told | None = None, *, tenant: str | None = None) -> int:
-        """In transactions of 2,000 runs each. A job that was seen goes wherever it is by then, unless it runs."""
+        """Purge in transactions of 2,000 ranges. A job that moves after the scan is still purged, unless it runs."""
         with self._look() as tx:
             (last,) = tx.run("operator.last_pack").fetchone()
         purged = self._purge_until(last, queue, tenant, told)
-        return purged and purged + self._purge_until(last, queue, tenant, told)  # what nodes returned behind the scan
+        return purged and purged + self._purge_until(last, queue, tenant, told)  # jobs released behind the scan
 
     def _purge_until(self, last: int, queue: str, tenant: str | None, told: Told | None) -> int:
-        """Scan the queue once, and purge the jobs of the packs up to `last`."""
+        """Scan the queue once, and purge the jobs of the batches up to `last`."""
         purged = 0
-        for found in self._unbegun(queue):
+        for found in self._unstarted(queue):
             runs = [run for run in found if run[0] <= last]
             for part in _slices(runs if tenant is None else self._of_tenant(runs, tenant), told, _jobs_in):
                 left = part
@@ -155,7 +154,7 @@ class OperatorPart(Part):
         return purged
 
     def _of_tenant(self, runs: Sequence[_Run], tenant: str) -> list[_Run]:
-        """Those that were pushed for it. A pack's gate never changes."""
+        """Return the tenant's ranges. A batch's tenant never changes."""
         packs = sorted({run[0] for run in runs})
         found: set[int] = set()
         for start in range(0, len(packs), BATCH_ROWS):
@@ -166,7 +165,7 @@ class OperatorPart(Part):
 
     @again
     def _purge(self, runs: Sequence[_Run]) -> tuple[int, list[_Run]]:
-        """Purge the front of each, as far as that is one run still; how many jobs went, and what is behind those."""
+        """Purge each range up to where it was split meanwhile. Return the number of jobs purged and the remainders."""
         tills = {ref_of(pack, first): till for pack, first, till in runs}
         finding = by_ref(self._dialect.array(list(tills)), *LIVING)
         with self._act(*finding.calls) as tx:
@@ -182,8 +181,8 @@ class OperatorPart(Part):
             changes.flush()
             return jobs, left
 
-    def _unbegun(self, queue: str) -> Iterator[list[_Run]]:
-        """The queue's runs, state by state as jobs pass them: so what moves on meanwhile is met, too."""
+    def _unstarted(self, queue: str) -> Iterator[list[_Run]]:
+        """Yield the queue's unstarted ranges in lifecycle order, so that jobs which advance meanwhile are found too."""
         for first, till in (SPANS[JobState.WAITING], SPANS[JobState.DELAYED], *ready_spans(queue)):
             place = first, *_BEFORE_ALL
             while True:
@@ -201,7 +200,7 @@ class OperatorPart(Part):
 
     @again
     def set_queue(self, queue: str, *, paused: bool | None = None, limits: QueueLimits | None = None) -> None:
-        """Change the settings that are given; pausing withdraws what is assigned, uncharged."""
+        """Change the given settings. Pausing withdraws assigned jobs without counting an attempt."""
         checked = None if limits is None else refusals.checked_limits(limits)
         with self._act() as tx:
             tx.many("node.know_queue", [(queue,)])
@@ -250,7 +249,7 @@ def _set_paused(tx: Tx, queue: str, *, paused: bool) -> None:
 
 
 def _slices(found: list[T], told: Told | None, jobs: Callable[[list[T]], int] = len) -> Iterator[list[T]]:
-    """So many at a time as one transaction deals with."""
+    """Yield one chunk per transaction, reporting progress to `told`."""
     for start in range(0, len(found), BATCH_ROWS):
         part = found[start : start + BATCH_ROWS]
         yield part
@@ -259,7 +258,7 @@ def _slices(found: list[T], told: Told | None, jobs: Callable[[list[T]], int] = 
 
 
 def key_holder(tx: Tx, row: JobRow) -> str | None:
-    """Take the key again that a failed job had until it was done; the other job that has it, if one does."""
+    """Retake a failed job's unique key if it is held until done. Return the id of another holder, if any."""
     if row.unique_key is None or row.options.unique_until is not UniqueUntil.DONE:
         return None
     holder = take_key(tx, row.unique_key, row.id, None)
@@ -267,7 +266,7 @@ def key_holder(tx: Tx, row: JobRow) -> str | None:
 
 
 def _change(tx: Tx, rows: Sequence[JobRow], event: Event) -> int:
-    """Apply one event to all of these; how many they are."""
+    """Apply one event to all jobs and return their number."""
     changes = Changes(tx)
     for row in rows:
         changes.apply(row, event)

@@ -22,7 +22,6 @@ from callboard.celery.app.missing import Missing
 from callboard.celery.app.task import Task, with_autoretry
 from callboard.celery.current import apps, get_current_app, running_task
 from callboard.celery.exceptions import ImproperlyConfigured, NotKept, NotRegistered, Unsupported
-from callboard.celery.flows import start_flow
 from callboard.celery.jobs import declare
 from callboard.celery.local import Proxy, direct
 from callboard.celery.options import check_options
@@ -30,8 +29,9 @@ from callboard.celery.publish import family, publish
 from callboard.celery.result import AsyncResult, GroupResult, ResultSet
 from callboard.celery.settings import Settings
 from callboard.celery.sources import read, settings_of, source_of
+from callboard.celery.workflows import start_flow
 from callboard.celery.zones import zone_name
-from callboard.core.defining.parameters import positional_names
+from callboard.core.definitions.parameters import positional_names
 from callboard.core.registry import origin_of
 from callboard.core.scheduling.cron import zone
 
@@ -42,9 +42,9 @@ if TYPE_CHECKING:
 _SHORT: Final = {"backend": "result_backend", "broker": "broker_url"}
 """Arguments of an app that are settings."""
 _OWN_PARTS: Final = ("loader", "amqp", "events", "log", "control", "tasks")
-"""Arguments of an app that put a class of the project's in place of one of Celery's."""
+"""App arguments that replace one of Celery's classes with a custom one."""
 _NOT_SETTINGS: Final = frozenset({*_OWN_PARTS, "fixups", "autofinalize", "strict_typing", "changes"})
-_NO_BROKER: Final = "there is no broker: push with send_task, and ask callboard.Client().status() how things are"
+_NO_BROKER: Final = "there is no broker: push with send_task, and monitor with callboard.Client().status()"
 _NODES: Final = "nodes do that: callboard node --app MODULE"
 
 
@@ -85,8 +85,8 @@ class Celery:
     producer_or_acquire = Missing(_NO_BROKER)
     events = Missing("nodes have events of their own: callboard events --follow")
     loader = Missing("app.load_modules() imports the modules of tasks")
-    user_options = Missing("the command line is callboard's: read a variable of the environment")
-    setup_security = Missing("callboard seals and signs by keys of its own: see its manual, Security")
+    user_options = Missing("Celery's command line is not available: read an environment variable")
+    setup_security = Missing("callboard encrypts and signs with its own keys: see its manual, Security")
     steps = Missing("a node runs no bootsteps: use the signals worker_init and worker_process_init, or --monitor for "
                     "probes")
     Worker = Missing(_NODES)
@@ -130,7 +130,7 @@ class Celery:
 
     # Settings
 
-    def config_from_object(self, obj: Any, silent: bool = False, force: bool = False,  # noqa: FBT001, FBT002 - as users call it
+    def config_from_object(self, obj: Any, silent: bool = False, force: bool = False,  # noqa: FBT001, FBT002 - Celery's signature
                            namespace: str | None = None) -> None:
         """Load settings from an object when they are first needed.
 
@@ -146,7 +146,7 @@ class Celery:
         if force:
             self.conf.set_by_project()
 
-    def config_from_envvar(self, variable_name: str, silent: bool = False, force: bool = False) -> None:  # noqa: FBT001, FBT002 - as users call it
+    def config_from_envvar(self, variable_name: str, silent: bool = False, force: bool = False) -> None:  # noqa: FBT001, FBT002 - Celery's signature
         """Load settings from the module that an environment variable names.
 
         Args:
@@ -168,7 +168,7 @@ class Celery:
         given: Any = settings() if callable(settings) else settings
         self.conf.add_defaults(given)
 
-    def autodiscover_tasks(self, packages: Any = None, related_name: str = "tasks", force: bool = False) -> None:  # noqa: FBT001, FBT002 - as users call it
+    def autodiscover_tasks(self, packages: Any = None, related_name: str = "tasks", force: bool = False) -> None:  # noqa: FBT001, FBT002 - Celery's signature
         """Make nodes import the task modules of packages.
 
         Args:
@@ -275,7 +275,7 @@ class Celery:
     def Task(self, value: Any) -> None:  # noqa: N802 - Celery's name
         self._task_class = value
 
-    def finalize(self, auto: bool = False) -> None:  # noqa: FBT001, FBT002 - as users call it
+    def finalize(self, auto: bool = False) -> None:  # noqa: FBT001, FBT002 - Celery's signature
         """Create all pending tasks now, including those of `shared_task`."""
         del auto
         if self.finalized:
@@ -326,7 +326,7 @@ class Celery:
                            app=self, task_name=name)
 
     def start_flow(self, whole: Any, args: Any, kwargs: Any, options: Mapping[str, Any]) -> Any:
-        """Push a chain, group or chord; see `callboard.celery.flows`."""
+        """Push a chain, group or chord; see `callboard.celery.workflows`."""
         return start_flow(self, whole, args, kwargs, options)
 
     def signature(self, *args: Any, **kwargs: Any) -> Any:
@@ -416,7 +416,7 @@ class Celery:
     def start(self, argv: Any = None) -> NoReturn:
         """Raise Unsupported: start a worker with `callboard node`."""
         del argv
-        raise Unsupported("the command line is callboard's: callboard node --app MODULE")
+        raise Unsupported("Celery's command line is not available: callboard node --app MODULE")
 
     worker_main = start
 

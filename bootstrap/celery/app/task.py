@@ -6,6 +6,7 @@ import inspect
 import platform
 import random
 import sys
+import typing
 import warnings
 from functools import partial, wraps
 from importlib import import_module
@@ -13,12 +14,11 @@ from types import GenericAlias
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn
 
 from callboard.celery import replacing, states
-from callboard.celery.app.models import dumped, with_models
 from callboard.celery.attempts import retry_with
-from callboard.celery.byhand import say_of, say_own
 from callboard.celery.canvas import chunks, listed, signature, uuid, xmap, xstarmap
 from callboard.celery.context import Context
 from callboard.celery.current import apps, get_current_app, pop_request, push_request, request_of, running_request
+from callboard.celery.custom_states import say_of, say_own
 from callboard.celery.exceptions import (
     Ignore,
     InvalidTaskError,
@@ -48,6 +48,55 @@ _FROM_SETTINGS: Final = {
         "serializer", "time_limit", "soft_time_limit", "ignore_result", "track_started", "acks_late",
         "reject_on_worker_lost", "retry_on_worker_lost")},
 }
+
+
+def dumped(task: Any, value: Any) -> Any:
+    """Convert a pydantic model to a dict, and return other values unchanged."""
+    if not _is_model(type(value)):
+        return value
+    return value.model_dump(**{"mode": "json", **(task.pydantic_dump_kwargs or {})})
+
+
+def with_models(task: Any) -> None:
+    """Wrap the task's function to convert dict arguments to models, and a returned model to a dict."""
+    run: Callable[..., Any] = task.run
+    taken = inspect.signature(run)
+    context = {**(task.pydantic_context or {}), "celery_app": task.app, "celery_task_name": task.name}
+
+    @wraps(run)
+    def reading(*args: Any, **kwargs: Any) -> Any:
+        call, hints = taken.bind(*args, **kwargs), _hints(inspect.unwrap(run))
+        for name, value in call.arguments.items():
+            if value is not None and (model := _model_of(hints.get(name))) is not None:
+                call.arguments[name] = model.model_validate(value, strict=task.pydantic_strict, context=context)
+        return dumped(task, run(*call.args, **call.kwargs))
+
+    vars(task)["run"] = reading
+
+
+def _hints(function: Any) -> dict[str, Any]:
+    """Resolve annotations one by one. A name that exists only for type checkers resolves to None."""
+    found: dict[str, Any] = {}
+    for name, hint in function.__annotations__.items():
+        one = type("One", (), {"__annotations__": {name: hint}})
+        try:
+            found |= typing.get_type_hints(one, function.__globals__, function.__globals__)
+        except NameError:
+            found[name] = None
+    return found
+
+
+def _model_of(hint: Any) -> Any:
+    """Return the model in `Model` or `Model | None`, else None."""
+    options = typing.get_args(hint)
+    if len(options) == 2 and type(None) in options and typing.get_origin(hint) not in (dict, tuple):  # noqa: PLR2004
+        hint = next(one for one in options if one is not type(None))
+    return hint if _is_model(hint) else None
+
+
+def _is_model(kind: Any) -> bool:
+    model = getattr(sys.modules.get("pydantic"), "BaseModel", None)
+    return model is not None and inspect.isclass(kind) and typing.get_origin(kind) is None and issubclass(kind, model)
 
 
 class _FromSettings:
@@ -244,7 +293,7 @@ class Task:
             raise TypeError(f"{self.name}{taken}: {error}") from None
 
     def apply(self, args: Any = None, kwargs: Any = None, link: Any = None, link_error: Any = None,
-              task_id: str | None = None, retries: int = 0, throw: bool | None = None, **options: Any) -> EagerResult:  # noqa: FBT001 - as users call it
+              task_id: str | None = None, retries: int = 0, throw: bool | None = None, **options: Any) -> EagerResult:  # noqa: FBT001 - Celery's signature
         """Run a call synchronously in this process, as a node would.
 
         Args:
@@ -313,7 +362,7 @@ class Task:
 
     # Within a run
 
-    def retry(self, args: Any = None, kwargs: Any = None, exc: BaseException | None = None, throw: bool = True,  # noqa: FBT001, FBT002 - as users call it
+    def retry(self, args: Any = None, kwargs: Any = None, exc: BaseException | None = None, throw: bool = True,  # noqa: FBT001, FBT002 - Celery's signature
               eta: datetime | None = None, countdown: float | None = None, max_retries: int | None = None,
               **options: Any) -> Retry:
         """Retry the current call: `raise self.retry(countdown=60)`.
@@ -352,7 +401,7 @@ class Task:
                 changed.get("args", request.args), changed.get("kwargs", request.kwargs), task_id=request.id,
                 link=request.callbacks, link_error=request.errbacks, headers=changed.get("headers", request.headers))
         else:
-            _tell_of_options(options)
+            _warn_of_options(options)
             if self.max_retries is not None and retries > self.max_retries:
                 changed["max_retries"] = limit
             if not throw:
@@ -384,7 +433,7 @@ class Task:
         """Wait for the task's replacement, if any. Internal: see `callboard.celery.replacing`."""
         return replacing.result_of_replacement(self, request)
 
-    def add_to_chord(self, sig: Any, lazy: bool = False) -> Any:  # noqa: FBT001, FBT002 - as users call it
+    def add_to_chord(self, sig: Any, lazy: bool = False) -> Any:  # noqa: FBT001, FBT002 - Celery's signature
         """Add a signature to the header of this task's chord, and return its `AsyncResult`. `lazy` is unsupported."""
         return replacing.add_to_chord(self, sig, lazy=lazy)
 
@@ -442,7 +491,7 @@ class Task:
     @property
     def backend(self) -> NoReturn:
         """Unsupported, since there is no result backend. Reading it raises `Unsupported`."""
-        raise Unsupported(f"self.backend can't be kept: {NOT_OF_RUNS['backend']}")
+        raise Unsupported(f"self.backend is not supported: {NOT_OF_RUNS['backend']}")
 
     @property
     def __name__(self) -> str:  # pyright: ignore[reportIncompatibleVariableOverride]
@@ -508,7 +557,7 @@ def _changed(run: Any, request: Context, args: Any, kwargs: Any) -> dict[str, An
     return {"args": args, "kwargs": kwargs}
 
 
-def _tell_of_options(given: dict[str, Any]) -> None:
+def _warn_of_options(given: dict[str, Any]) -> None:
     if options := [name for name, value in given.items() if value is not None]:
-        warnings.warn(f"retry({', '.join(f'{name}=...' for name in options)}) changes nothing: a task is tried again "
-                      "with the options of its push", NotKept, stacklevel=3)
+        warnings.warn(f"retry({', '.join(f'{name}=...' for name in options)}) changes nothing: a retry uses the "
+                      "options of the original call", NotKept, stacklevel=3)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.celery.check import commands, packages
 from callboard.celery.check.findings import Finding
-from callboard.celery.check.offered import named
-from callboard.celery.check.things import last_name, origin_of
+from callboard.celery.check.supported_api import named
+from callboard.celery.check.values import last_name, origin_of
 from callboard.celery.missing import why_missing
 from callboard.celery.signals import Signal
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 _LEFT: Final = ("this is Celery itself, while other imports are changed: its tasks and signals are not callboard's; "
                 "write callboard.celery")
-_IN_STRING: Final = "a string names Celery itself, and a change of the imports passes it over: write callboard.{}"
+_IN_STRING: Final = "a string names Celery itself, and changing the imports misses it: write callboard.{}"
 _BY_NAME: Final = frozenset({"patch", "import_module", "__import__", "import_string", "importorskip"})
 _RUNNERS: Final = frozenset({"run", "call", "check_call", "check_output", "Popen", "system", "split", "sudo", "local"})
 _DOTTED: Final = re.compile(r"\w+([.:]\w+)*")

@@ -12,10 +12,10 @@ from shelf.models import Book
 
 import callboard
 from callboard.core.body import Body
-from callboard.core.defining.needs import mark, marks
+from callboard.core.definitions.signature_compat import mark, marks
 from callboard.core.errors import InvalidJob
 from callboard.core.registry import Registry, registry
-from callboard.django.taskjobs import job_of
+from callboard.django.task_jobs import job_of
 
 
 def by_key(function):
@@ -36,7 +36,7 @@ def key(book_id: int): ...
 class Arguments(SimpleTestCase):
     def test_a_job_of_rows_is_refused_where_it_is_defined(self):
         for function in (row, perhaps, rows):
-            with self.assertRaisesMessage(InvalidJob, "rows of Django's models are no plain data"):
+            with self.assertRaisesMessage(InvalidJob, "rows of Django's models are not plain data"):
                 registry.add_function(function, None, None, {})
         with self.assertRaisesMessage(InvalidJob, "can't take book as Book"):
             type("Print", (callboard.Job,), {"__annotations__": {"book": Book}, "__module__": __name__,

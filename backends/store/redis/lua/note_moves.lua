@@ -1,7 +1,7 @@
 -- needs: changing, note_row, noting
--- An act on notes that moves jobs. A: see noting.lua; a move is {id, event, delay in ms, error, needed, stops, the line
--- that it leaves, line, place}. For each change whether it was carried out, the version, the time, how many jobs became
--- ready.
+-- A key-value write that moves jobs. A: see noting.lua. A move is {id, event, delay in ms, error, needed, stops, old
+-- wait list, new wait list, position}.
+-- Returns whether each change was applied, the version, the time, and how many jobs became ready.
 if A[1] and not leads(A[1][1], A[1][2]) then return stale() end
 local ids, JOBS, ready = {}, {}, 0
 for _, change in ipairs(A[2]) do
@@ -9,7 +9,7 @@ for _, change in ipairs(A[2]) do
 end
 for i, r in ipairs(jobs_by_id(ids)) do JOBS[ids[i]] = r end
 
--- As `happens` in core/notes/rules.py.
+-- As `happens` in core/kv/rules.py.
 local function happens(one)
   local r, event = JOBS[one[1]], one[2]
   if not r or r.state == RUNNING or not what_then(r.state, r.step, event) then return false end

@@ -13,7 +13,7 @@ from callboard.core.errors import QueueError, StoreError, StoreReset, StoreUnava
 _NO_PASSWORD: Final = 1698
 _KILLED: Final = 1927
 _SHUTDOWN: Final = 1053
-_AFTER_GONE: Final = 4031  # MySQL's and newer MariaDB's word for a connection that idled too long
+_AFTER_GONE: Final = 4031  # the idle timeout of MySQL and newer MariaDB
 _PASSWORD_EXPIRED: Final = (1820, 1862)
 _OFFLINE: Final = 3032
 _NOT_REPLICATED: Final = 3100
@@ -23,8 +23,8 @@ _GONE: Final = frozenset({
     0, CR.CR_CONN_HOST_ERROR, CR.CR_CONNECTION_ERROR, CR.CR_SERVER_GONE_ERROR, CR.CR_SERVER_LOST,
     CR.CR_SERVER_LOST_EXTENDED, CR.CR_UNKNOWN_HOST, CR.CR_COMMANDS_OUT_OF_SYNC, _KILLED, _SHUTDOWN, _AFTER_GONE,
 })
-_IN_THE_WAY: Final = frozenset({
-    ER.LOCK_DEADLOCK, ER.LOCK_WAIT_TIMEOUT, ER.CHECKREAD, ER.DUP_ENTRY,  # the last: somebody was first to take a key
+_CONFLICTS: Final = frozenset({
+    ER.LOCK_DEADLOCK, ER.LOCK_WAIT_TIMEOUT, ER.CHECKREAD, ER.DUP_ENTRY,  # the last: a lost race for a key
 })
 _MEANS: Final = {
     **dict.fromkeys((ER.ACCESS_DENIED_ERROR, _NO_PASSWORD),
@@ -36,9 +36,9 @@ _MEANS: Final = {
     ER.TOO_MANY_USER_CONNECTIONS: "this user has too many connections; raise the limit or start fewer programs",
     ER.USER_LIMIT_REACHED: "this user's limit is reached; raise it",
     ER.HOST_IS_BLOCKED: "the server blocks this host after failed attempts; an administrator runs FLUSH HOSTS",
-    ER.HOST_NOT_PRIVILEGED: "the server lets no user of this host in",
-    ER.DISK_FULL: "the server's disk is full, nothing was written; make room",
-    ER.RECORD_FILE_FULL: "a table or its tablespace is full, nothing was written; make room",
+    ER.HOST_NOT_PRIVILEGED: "the server accepts no logins from this host",
+    ER.DISK_FULL: "the server's disk is full, nothing was written; free some space",
+    ER.RECORD_FILE_FULL: "a table or its tablespace is full, nothing was written; free some space",
     ER.ERROR_ON_WRITE: "the server can't write to its disk",
     ER.GET_ERRNO: "the server's storage engine failed",
     **dict.fromkeys(_READ_ONLY, "the server is read-only (a replica?); name the one that takes writes"),
@@ -46,7 +46,7 @@ _MEANS: Final = {
     ER.OUT_OF_RESOURCES: "the server has no memory left",
     ER.UNKNOWN_COM_ERROR: "the server is a member of a Galera cluster, and cut off from most of the others; it serves "
                           "again once it is back",
-    ER.QUERY_INTERRUPTED: "the server stopped a statement that took too long, or somebody did",
+    ER.QUERY_INTERRUPTED: "a statement took too long, or was cancelled on the server",
     **dict.fromkeys((ER.UNKNOWN_COLLATION, ER.UNKNOWN_SYSTEM_VARIABLE),
                     "the server lacks a feature of MariaDB or MySQL; use one of these two"),
     **dict.fromkeys(_PASSWORD_EXPIRED, "this user's password has expired; set a new one"),
@@ -62,13 +62,13 @@ _DENIED: Final = frozenset({ER.TABLEACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_
 
 
 def code_of(error: BaseException) -> int:
-    """The number of an error; 0 where it has none."""
+    """Return the error's code, or 0 if it has none."""
     code = error.args[0] if error.args else 0
     return code if isinstance(code, int) else 0
 
 
 def is_gone(error: BaseException) -> bool:
-    """The connection is of no use any more, and nothing is known of the last statement."""
+    """Return True if the connection is lost and the last statement's outcome is unknown."""
     if isinstance(error, err.InterfaceError):
         return True
     if isinstance(error, err.MySQLError):
@@ -77,21 +77,21 @@ def is_gone(error: BaseException) -> bool:
 
 
 def is_refused(error: BaseException) -> bool:
-    """The server does not accept user and password."""
+    """Return True if the server rejected the user or password."""
     return code_of(error) in {ER.ACCESS_DENIED_ERROR, _NO_PASSWORD}
 
 
 def is_elsewhere(error: BaseException) -> bool:
-    """This server takes no writes, or is cut off. A new connection may lead to the one that serves now."""
+    """Return True if the server is read-only or partitioned. A new connection may reach the current primary."""
     return code_of(error) in {*_READ_ONLY, _NOT_REPLICATED, ER.UNKNOWN_COM_ERROR}
 
 
-def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 - an error each
-    """The error to raise instead: Clash, StoreUnavailable, StoreReset or StoreError; says what to do about it."""
+def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 - one return per kind of error
+    """Convert a driver error to Clash, StoreUnavailable, StoreReset or StoreError, with a remedy in the message."""
     code = code_of(error)
     what, said = f"job store {name}", str(error.args[-1] if error.args else error)
-    if code in _IN_THE_WAY:
-        return Clash(f"{what}: other transactions were in the way ({said})", cause=error)
+    if code in _CONFLICTS:
+        return Clash(f"{what}: conflict with another transaction ({said})", cause=error)
     if code in _MEANS:
         return StoreUnavailable(f"{what}: {_MEANS[code]} ({said})", cause=error)
     if code in _TIMES_OUT:
@@ -99,7 +99,7 @@ def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 -
     if is_gone(error):
         return StoreUnavailable(f"{what}: can't be reached, or the connection was lost ({said})", cause=error)
     if code in _NOT_OURS:
-        return StoreReset(f"{what}: its tables are gone or are others ({said})", cause=error)
+        return StoreReset(f"{what}: its tables are gone or have changed ({said})", cause=error)
     if code in _DENIED:
         return StoreError(f"{what}: the user's rights do not suffice ({said})", cause=error)
     if code == ER.NET_PACKET_TOO_LARGE:

@@ -1,0 +1,387 @@
+"""The leader's store I/O for admission control. `core/limits/admission.py` makes the decisions."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from functools import partial
+from itertools import islice, takewhile
+from typing import TYPE_CHECKING, Final
+
+from callboard.actors.waiter_counts import WaiterCounter
+from callboard.core.kv.admission import STARTED, begun_among, fronts_of, holders_now
+from callboard.core.kv.job_states import IDS_MAX, in_parts, states_of
+from callboard.core.kv.opening_hours import closed_of, openings
+from callboard.core.kv.stops import tidy_stops
+from callboard.core.lifecycle import LIVE
+from callboard.core.limits.admission import Admission
+from callboard.core.limits.wait_lists import serial_of_line, unpack_joined
+from callboard.core.records import GONE, LET_IN, AdmissionStep, JobState, LimitedRow
+from callboard.core.storage.change_feed import GATE
+from callboard.core.storage.wait_lists import GATE_LATER
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+
+    from callboard.core.ports import JobStore
+    from callboard.core.records import AdmissionReceipt, Epoch, JobChange, Plan, Survey
+
+LOOK_S: Final = 60.0
+"""Interval between sweeps for key holders that have ended or vanished.
+
+Pruning does not appear in the change feed, and a migrated store may hold ends that never did.
+"""
+SLOTS_S: Final = 5.0
+"""Cache lifetime of the nodes' slot counts. It is one second while jobs wait for an inactive queue."""
+DELAYED_MAX: Final = 50
+"""Maximum delayed key holders read per sweep. Each takes a request."""
+READ_MAX: Final = 2_000
+"""Approximate maximum of jobs read from wait lists per request."""
+GATHER_S: Final = 0.001
+GATHER_MAX_S: Final = 0.02
+"""Cap on the time that changes accumulate, `GATHER_S` per remaining job, while only serial batches are running."""
+
+
+class AdmissionControl:
+    """The driver of admission rounds. Used only by the leader's own thread."""
+
+    def __init__(self, store: JobStore, *, successors: bool = True) -> None:
+        """Start with no state loaded. `successors` is passed to `Admission`."""
+        self._store = store
+        self._successors = successors
+        self._admission: Admission | None = None
+        self._unanswered: Callable[[], AdmissionReceipt] | None = None
+        self._doubtful: set[str] = set()
+        """Jobs that hold keys but appear not to be running."""
+        self._delayed: dict[str, int] = {}
+        """The due times of the key holders that were delayed at the last sweep."""
+        self._unchecked: list[str] = []
+        """Jobs with tickets that the current sweep has yet to check."""
+        self.gather_s = 0.0
+        """Seconds for which the next round may wait, whatever changes arrive."""
+        self._slots: dict[str, int] = {}
+        self._slots_ms = self._looked_ms = -math.inf
+        self.next_s: float | None = None
+        """Seconds until a round is due even without changes, or None."""
+        self._let_in = False
+        self._counter = WaiterCounter(store)
+
+    def begin(self) -> None:
+        """Discard all state for a new term. The store rejects operations still in flight."""
+        self._admission = self._unanswered = None
+        self._looked_ms = -math.inf
+        self._counter = WaiterCounter(self._store)
+
+    @property
+    def rests(self) -> bool:
+        """True if there are no jobs with keys or tenants."""
+        return self._admission is not None and self._admission.empty
+
+    def is_due(self, now_ms: int) -> bool:
+        """Return whether a round is due even without changes."""
+        gates = self._admission
+        return gates is None or not gates.empty or gates.stops.any_over(now_ms) or self._counter.is_due(now_ms)
+
+    def has_let_in(self) -> bool:
+        """Return whether jobs were admitted since the last call. Their keys are idle until they are assigned."""
+        let_in, self._let_in = self._let_in, False
+        return let_in
+
+    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
+        """See `Admission.plan`."""
+        return decide(survey) if self._admission is None else self._admission.plan(survey, decide)
+
+    def advance(self, epoch: Epoch, news: Sequence[JobChange], *, more: bool = False,
+                read_ms: int | None = None) -> tuple[int, bool]:
+        """Process the changes read at store time `read_ms`, and admit jobs. Store errors propagate.
+
+        `more` means that further changes wait.
+
+        Returns:
+            The number of jobs that became ready, and whether another round should follow at once.
+        """
+        if self._unanswered is not None:
+            self._answered(self._unanswered)
+            return 0, True
+        rows, now_ms = self._rows_of(news, read_ms)
+        ordered = [one for one in news if one.job_id == GATE and one.state is JobState.RUNNING]
+        gates = self._known(epoch, now_ms, anew=bool(ordered))
+        if unread := [job_id for job_id in gates.successors if job_id not in rows]:
+            rows |= self._rows(unread)[0]
+        gates.taken_over(rows.values())
+        # Include throttling reports, which count only while the job holds its keys.
+        waiting = [one for one in news if one.state in {JobState.DELAYED, JobState.RUNNING} and one.job_id != GATE]
+        steps = _heard(gates, rows, waiting, now_ms)
+        stopped = gates.stopped(now_ms) if ordered else set[str]()
+        steps += self._stop(gates, _throttled(gates, rows, waiting) | stopped, steps, now_ms)
+        steps += [] if steps or more else self._still_delayed(gates, now_ms)
+        if steps:  # apply these alone first: a job that restarts just now keeps its keys
+            return self._carry_out(gates, epoch, [*waiting, *ordered] if stopped else waiting, steps), True
+        steps = _heard(gates, rows, self._current(news, rows), now_ms)
+        steps += [] if more else self._look(gates, steps, now_ms)
+        steps += gates.promote(rows, now_ms)
+        lines = gates.lines
+        steps += self._admit(gates, steps, now_ms)
+        steps += self._put_back(gates, steps, now_ms)
+        steps += self._stand_back(gates, steps, now_ms)
+        self.gather_s = 0.0 if more else _gather_s(gates, steps)
+        ready = self._carry_out(gates, epoch, news, steps)
+        if self._admission is not None and not more:
+            self._counter.note(gates, epoch, now_ms)
+        next_ms = gates.next_ms(now_ms)
+        self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
+        if not more and not gates.inside and not gates.empty and any(_ended_waiting(one, rows) for one in news):
+            self._admission = None  # unread wait lists, such as a paused queue's, may be empty by now
+            return ready, True
+        emptied = gates.lines < lines  # an empty list may have used up the turns of others
+        if self._admission is None or self._doubtful or self._delayed or self._unchecked or gates.serial.has_more:
+            return ready, True
+        lined_up = any(step.line not in {LET_IN, GONE} for step in steps)
+        return ready, lined_up or ((bool(steps) or emptied) and gates.has_room(now_ms))
+
+    def _rows_of(self, news: Sequence[JobChange], read_ms: int | None) -> tuple[dict[str, LimitedRow], int]:
+        """Return the rows of changed admitted jobs and of all successors, and the time. Most ends need no read."""
+        gates, known, ids = self._admission, dict[str, LimitedRow](), list[str]()
+        for one in news:
+            if gates is not None and one.state not in LIVE and (row := gates.plain.get(one.job_id.removeprefix(GATE))):
+                known[row.id] = row
+            elif one.job_id != GATE:
+                ids.append(one.job_id)
+        # Read after the changes: a node reports a handover before the end that freed the key.
+        ids += () if gates is None else gates.successors
+        rows, now_ms = self._rows(ids) if ids or read_ms is None else ({}, read_ms)
+        return known | rows, now_ms
+
+    def _current(self, news: Sequence[JobChange], rows: Mapping[str, LimitedRow]) -> Sequence[JobChange]:
+        """Filter out the changes of purged jobs whose ids now belong to admitted jobs."""
+        purged = [job_id for one in news
+                  if one.state is JobState.FORGOTTEN and (job_id := one.job_id.removeprefix(GATE)) in rows]
+        anew = {GATE + job_id for job_id, state in states_of(self._store, purged).items()
+                if state in LIVE and state is not JobState.WAITING}
+        return [one for one in news if one.state is not JobState.FORGOTTEN or one.job_id not in anew]
+
+    def _stand_back(self, gates: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
+        """Release the keys of ready jobs in inactive queues."""
+        idle = sorted(set(gates.idle()) - {step.row.id for step in decided})[:IDS_MAX]
+        return [gates.stand_back(row, now_ms) for row, state in self._holders(idle) if state is JobState.READY]
+
+    def _known(self, epoch: Epoch, now_ms: int, *, anew: bool) -> Admission:
+        """Take the state, which `_carry_out` restores on success. `anew` reloads it after an admin command."""
+        gates, self._admission = self._admission, None  # after a failed round, the state is unknown
+        read = gates is None or anew
+        if gates is None or anew:
+            gates = Admission(self._store.gates(epoch), successors=self._successors)
+            self._counter.goes_by(gates)
+        if gates.stops.all and (read or gates.stops.any_over(now_ms)):
+            tidy_stops(self._store)  # its changes arrive through the change feed
+        self._counter.turn(gates, epoch, now_ms)
+        return gates
+
+    def _carry_out(self, gates: Admission, epoch: Epoch, news: Sequence[JobChange],
+                   steps: Sequence[AdmissionStep]) -> int:
+        """Apply the steps, and return how many jobs became ready. A conflict forces a reload of the state."""
+        spent, ready = gates.spent(), 0
+        if news or steps or spent:
+            receipt = self._answered(partial(
+                self._store.advance_gates, epoch, gates.version, [one.n for one in news], steps, spent))
+            ready = receipt.ready
+            self._let_in |= ready > 0
+            self._counter.count(steps, receipt.moved)
+            if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
+                return ready
+            gates.version = receipt.version
+        self._admission = gates
+        return ready
+
+    def _answered(self, act: Callable[[], AdmissionReceipt]) -> AdmissionReceipt:
+        """Run an operation, and keep it to be resent unchanged until the store answers.
+
+        An unanswered operation may still take effect, so a different one could admit jobs on top of it.
+        """
+        self._unanswered = act
+        receipt = act()
+        self._unanswered = None
+        return receipt
+
+    def _admit(self, gates: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
+        """Decide on the heads of the wait lists with capacity. This round's steps are not stored yet."""
+        steps: list[AdmissionStep] = []
+        moved = {step.row.id for step in decided}
+        joined = _lowest_places({}, decided)
+        for part in _requests(gates.wants(now_ms, self._slots_of(now_ms, at_once=gates.resting))):
+            for (line, jobs), rows in zip(part, fronts_of(self._store, part), strict=True):
+                if line not in joined:  # otherwise this round adds jobs that the read missed
+                    gates.seen(line, jobs, len(rows))
+                if (key := serial_of_line(line)) is not None:
+                    new = gates.give_turn(key, _settled(rows, moved, joined.get(line)), now_ms)
+                    if rows and (rows[0].id in moved or line in joined):
+                        gates.serial.reopen(key)
+                elif line == GATE_LATER:  # skip none: the first job that is not due sets the next check
+                    begun = begun_among(self._store, [row.id for row in rows if row.place <= now_ms])
+                    new = gates.admit(_settled(rows, moved, joined.get(line)), now_ms, begun)
+                else:
+                    new = gates.admit([row for row in rows if row.id not in moved], now_ms)
+                moved.update(step.row.id for step in new)
+                _lowest_places(joined, new)
+                steps += new
+        return steps
+
+    def _put_back(self, gates: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
+        """Take back tenants' ready jobs that were admitted while their queue was faster."""
+        steps: list[AdmissionStep] = []
+        for jobs, job_ids in gates.excess(now_ms):
+            held = self._holders(set(job_ids) - {step.row.id for step in decided})
+            ready = {row.id: row for row, state in held if state is JobState.READY}
+            steps += map(gates.put_back, [ready[job_id] for job_id in job_ids if job_id in ready][:jobs])
+        return steps
+
+    def _stop(self, gates: Admission, job_ids: set[str], decided: Sequence[AdmissionStep],
+              now_ms: int) -> list[AdmissionStep]:
+        """Stop the holders of blocked keys. Ready jobs stay ready meanwhile, because only this thread assigns."""
+        return [gates.stop(row, now_ms, ready=state is JobState.READY)
+                for row, state in self._holders(job_ids - {step.row.id for step in decided})]
+
+    def _holders(self, job_ids: Iterable[str]) -> Iterator[tuple[LimitedRow, JobState]]:
+        """Yield the key holders among these jobs, each with its state."""
+        for part in in_parts(sorted(job_ids)):
+            states = self._store.job_states(part)
+            yield from ((row, states.get(row.id, JobState.FORGOTTEN)) for row in self._store.holders(part))
+
+    def _rows(self, ids: Iterable[str]) -> tuple[dict[str, LimitedRow], int]:
+        """Return the key holders among these change feed ids, and the store's time."""
+        names = list(dict.fromkeys(job_id.removeprefix(GATE) for job_id in ids if job_id != GATE))
+        if not names:
+            return {}, self._store.store_now_ms()
+        parts = [holders_now(self._store, part) for part in in_parts(names)]
+        return {row.id: row for rows, _ in parts for row in rows}, parts[-1][1]
+
+    def _look(self, gates: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
+        """Sweep periodically for key holders that have stopped running or vanished unreported.
+
+        The report may only be late, so each suspect is checked again after all pending changes are processed.
+        """
+        moved = {step.row.id for step in decided}
+        steps = [step for row in _not_running(self._holders(self._doubtful - moved))
+                 if (step := gates.heard(row, JobState.FORGOTTEN, 0, now_ms))]
+        self._doubtful = set()
+        if now_ms - self._looked_ms >= LOOK_S * 1000:
+            self._looked_ms = now_ms
+            holders = list(self._holders(gates.inside))
+            self._doubtful = {row.id for row in _not_running(holders)}
+            self._delayed = {row.id: due_ms for row, due_ms in self._due_times(holders)}
+            self._check_claims(gates)
+            self._unchecked = [job_id for job_id in gates.serial.ids if job_id not in gates.inside]
+        return steps + self._check_tickets(gates)
+
+    def _check_tickets(self, gates: Admission) -> list[AdmissionStep]:
+        """Pass on the turns of jobs that ended unreported. There may be many, so a round checks only some."""
+        ids = self._unchecked[-IDS_MAX:]
+        states = states_of(self._store, ids)
+        del self._unchecked[-IDS_MAX:]
+        return [step for job_id in ids if states.get(job_id) not in LIVE and (step := gates.pass_turn(job_id))]
+
+    def _check_claims(self, gates: Admission) -> None:
+        """Drop the reservations of jobs that are no longer waiting."""
+        ids = gates.claimants
+        states = states_of(self._store, ids)
+        for job_id in ids:
+            if states.get(job_id) is not JobState.WAITING:
+                gates.ended_in_line(job_id)
+
+    def _still_delayed(self, gates: Admission, now_ms: int) -> list[AdmissionStep]:
+        """Release the keys of jobs still in the same delay as at the last sweep: its report may be lost."""
+        before, self._delayed = self._delayed, {}
+        return [step for row, due_ms in self._due_times(self._holders(before))
+                if due_ms == before[row.id] and (step := gates.heard(row, JobState.DELAYED, due_ms, now_ms))]
+
+    def _due_times(self, holders: Iterable[tuple[LimitedRow, JobState]]) -> Iterator[tuple[LimitedRow, int]]:
+        """Yield the delayed holders with their due times. Unroutable jobs have none, and keep their keys."""
+        for row in islice((row for row, state in holders if state is JobState.DELAYED), DELAYED_MAX):
+            job = self._store.job(row.id)
+            if job is not None and job.state is JobState.DELAYED and job.due_ms:
+                yield row, job.due_ms
+
+    def _slots_of(self, now_ms: int, *, at_once: bool) -> Mapping[str, int]:
+        """Return the cluster's slots by queue; 0 for a paused or closed queue."""
+        if now_ms - self._slots_ms >= (1.0 if at_once else SLOTS_S) * 1000:
+            self._slots_ms = now_ms
+            slots: Counter[str] = Counter()
+            for view in self._store.sessions():
+                for pool in view.pools:
+                    for share in pool.report.queues:
+                        slots[share.queue] += pool.report.slots
+            paused = [count.queue for count in self._store.counts() if count.paused] if slots else []
+            self._slots = dict(slots) | dict.fromkeys((*paused, *closed_of(openings(self._store))), 0)
+        return self._slots
+
+
+def _not_running(holders: Iterable[tuple[LimitedRow, JobState]]) -> Iterator[LimitedRow]:
+    """Return the admitted jobs that have ended, or await admission again."""
+    return (row for row, state in holders if state is JobState.WAITING or state not in LIVE)
+
+
+def _lowest_places(places: dict[str, int], steps: Iterable[AdmissionStep]) -> dict[str, int]:
+    """Add to `places` the lowest position at which these steps join each wait list, and return it."""
+    for step in steps:
+        places[step.line] = min(step.place, places.get(step.line, step.place))
+    return places
+
+
+def _settled(rows: Iterable[LimitedRow], moved: Container[str], joins_at: int | None) -> list[LimitedRow]:
+    """Return a wait list's first jobs, up to where this round changes it."""
+    return list(takewhile(lambda row: row.id not in moved and (joins_at is None or row.place < joins_at), rows))
+
+
+def _gather_s(gates: Admission, steps: Iterable[AdmissionStep]) -> float:
+    """Return how long changes may accumulate. A round per job of a batch would cost more than the jobs do."""
+    left = (gates.serial.left_in_batch(step.ticket.key) - 1 if step.ticket else 0 for step in steps)
+    return max(0.0, min(GATHER_S * min(left, default=0), GATHER_MAX_S))
+
+
+def _requests(wanted: Iterable[tuple[str, int]]) -> Iterator[list[tuple[str, int]]]:
+    """Split wait list reads into requests of about `READ_MAX` jobs."""
+    part: list[tuple[str, int]] = []
+    total = 0
+    for line, jobs in wanted:
+        part.append((line, jobs))
+        total += jobs
+        if total >= READ_MAX:
+            yield part
+            part, total = [], 0
+    if part:
+        yield part
+
+
+def _ended_waiting(one: JobChange, holders: Mapping[str, LimitedRow]) -> bool:
+    return one.state not in LIVE and one.job_id.removeprefix(GATE) not in holders
+
+
+def _throttled(gates: Admission, rows: Mapping[str, LimitedRow], news: Sequence[JobChange]) -> set[str]:
+    """Record the throttled keys, and return the jobs admitted for them."""
+    told = [(rows.get(one.job_id.removeprefix(GATE)), one.data) for one in news if one.state is JobState.RUNNING]
+    return {job_id for row, data in told if row is not None for job_id in gates.throttled(row, int(data or b"0"))}
+
+
+def _heard(gates: Admission, rows: Mapping[str, LimitedRow], news: Sequence[JobChange],
+           now_ms: int) -> list[AdmissionStep]:
+    """Return one step per key holder: for the first change that releases its keys, else for its start."""
+    steps: dict[str, AdmissionStep] = {}
+    started: dict[str, AdmissionStep] = {}
+    for one in news:
+        if one.job_id == GATE and one.state is JobState.WAITING and (new := unpack_joined(one.data)):
+            gates.join(new)
+        row = rows.get(one.job_id.removeprefix(GATE))
+        if _ended_waiting(one, rows):
+            gates.ended_in_line(one.job_id.removeprefix(GATE))
+            if step := gates.pass_turn(one.job_id.removeprefix(GATE)):
+                steps[step.row.id] = step
+        if row is None or one.state is JobState.RUNNING:
+            continue
+        if row.id in steps and (one.state in LIVE or steps[row.id].line == GONE):  # an end overrules a pause
+            continue
+        if one.state is STARTED:
+            if step := gates.started(row, now_ms):
+                started[row.id] = step
+        elif step := gates.heard(row, one.state, int(one.data or b"0"), now_ms):
+            steps[row.id] = step
+    return list((started | steps).values())

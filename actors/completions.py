@@ -1,0 +1,134 @@
+"""The buffer of finished runs between an executor's thread and its Worker."""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from callboard.core.context import progress_message
+from callboard.core.records import Completed
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from callboard.core.execution.runs import ChildEvent, RunEnd, RunningJob
+    from callboard.core.records import Outcome, PoolReport, TakenJob, Token, TokenRange
+
+
+class CompletionBuffer:
+    """A buffer of finished runs and progress reports, which wakes the Worker once per batch."""
+
+    def __init__(
+        self, wake: Callable[[], object], wake_progress: Callable[[], object],
+        note: Callable[[str, int, Token | None, dict[str, Any]], None],
+    ) -> None:
+        """Start empty. `wake` and `wake_progress` notify the Worker; `note` logs an event."""
+        self._wake = wake
+        self._wake_progress = wake_progress
+        self._note = note
+        self._lock = threading.Lock()
+        self._completed: list[TokenRange] = []
+        self._others: list[RunEnd] = []
+        self._poised: list[Token] = []
+        self._progress: dict[Token, tuple[float | None, str]] = {}
+        self._telling: dict[Token, tuple[float | None, str]] = {}  # being written to the store
+
+    def on_ends(self, completed: Sequence[TokenRange], others: Sequence[RunEnd]) -> None:
+        """Buffer finished runs. Called on the executor's thread."""
+        with self._lock:
+            first = not (self._completed or self._others or self._poised)
+            self._completed += completed
+            self._others += others
+        if first:
+            self._wake()
+
+    def on_poised(self, tokens: Sequence[Token]) -> None:
+        """Buffer jobs that wait for their start marks. Called on the executor's thread."""
+        with self._lock:
+            first = not (self._completed or self._others or self._poised)
+            self._poised += tokens
+        if first:
+            self._wake()
+
+    def on_notes(self, notes: Sequence[ChildEvent]) -> None:
+        """Log worker process events, and keep each job's latest progress. Called on the executor's thread."""
+        for note in notes:
+            self._note(note.event, note.pid, note.token, dict(note.fields))
+        said = {note.token: progress_of(note.fields) for note in notes
+                if note.event == "job.progress" and note.token is not None}
+        if not said:
+            return
+        with self._lock:
+            first = not self._progress
+            self._progress.update(said)
+        if first:
+            self._wake_progress()
+
+    def progress(self) -> dict[Token, tuple[float | None, str]]:
+        """Return each job's latest progress since the last call: a fraction, if known, and a message."""
+        with self._lock:
+            self._telling, self._progress = self._progress, {}
+            return self._telling
+
+    def progress_stored(self) -> None:
+        """Record that the last result of `progress` has been stored."""
+        with self._lock:
+            self._telling = {}
+
+    def with_progress(self, outcomes: list[Outcome | Completed]) -> list[Outcome | Completed]:
+        """Attach each job's unstored progress to its outcome. Sent separately, it would arrive too late."""
+        if not (self._progress or self._telling):  # the hot path; a job's progress is buffered before its end
+            return outcomes
+        with self._lock:
+            return [told for outcome in outcomes for told in self._with_progress(outcome)]
+
+    def _with_progress(self, end: Outcome | Completed) -> list[Outcome | Completed]:
+        if not isinstance(end, Completed):
+            token = end.held.token
+            return [end._replace(progress=self._progress.pop(token, None) or self._telling.get(token))]
+        if end.tokens.among(self._progress) or end.tokens.among(self._telling):
+            return [told for outcome in end.each() for told in self._with_progress(outcome)]
+        return [end]
+
+    def restore_progress(self, said: Mapping[Token, tuple[float | None, str]]) -> None:
+        """Put back progress that could not be stored, unless newer progress has arrived."""
+        with self._lock:
+            self._progress = {**said, **self._progress}
+
+    def drain(self) -> tuple[list[TokenRange], list[RunEnd], list[Token]]:
+        """Remove and return the completed ranges, the other ends, and the jobs that wait for start marks.
+
+        This is atomic, because anything left behind would suppress all further wake-ups of the Worker.
+        """
+        with self._lock:
+            gathered = self._completed, self._others, self._poised
+            self._completed, self._others, self._poised = [], [], []
+            return gathered
+
+
+def progress_of(fields: Mapping[str, object]) -> tuple[float | None, str]:
+    """Sanitise a worker process's progress report."""
+    fraction, message = fields.get("fraction"), fields.get("message")
+    text = progress_message(message) if isinstance(message, str) else ""
+    return (fraction if isinstance(fraction, float) and 0.0 <= fraction <= 1.0 else None), text
+
+
+class PoolState:
+    """A pool's state for status requests. Read from other threads."""
+
+    def __init__(self, report: PoolReport, running: Callable[[], tuple[RunningJob, ...]], queue: str) -> None:
+        """Keep the last report, and a function that lists the running jobs."""
+        self.report = report
+        self._running = running
+        self._queue = queue
+
+    def running(self) -> list[tuple[str, str, str, int, float]]:
+        """Return (job id, name, queue, worker pid, start time by CLOCK_BOOTTIME) for each running job."""
+        return [(job.job_id, job.name, self._queue, job.child_pid, job.started_boot_s) for job in self._running()]
+
+
+class Left(NamedTuple):
+    """Jobs whose outcomes the store has not confirmed yet."""
+
+    held: dict[Token, TakenJob]
+    outcomes: list[Outcome]

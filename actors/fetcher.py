@@ -1,0 +1,102 @@
+"""A Worker's job fetching: one fetch at a time, so that outcomes never queue behind many of them.
+
+Directly dispatched jobs arrive in a notification instead, and run at once.
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING
+
+from callboard.core.codec import SEALED
+from callboard.core.errors import QueueError
+from callboard.core.messages import TakeAnswered
+from callboard.core.records import AssignedRange
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from callboard.actors.io_thread import IoThread
+    from callboard.core.ports import JobStore, Subscription
+    from callboard.core.records import Held, SessionId, TakenJob, Token
+
+
+class Fetcher:
+    """One Worker's fetches. At most one waits behind the running one, and covers all notifications until it starts."""
+
+    def __init__(
+        self, store: JobStore, queues: Sequence[str], answer: Callable[[TakeAnswered], None],
+        start: Callable[[TakenJob], None],
+    ) -> None:
+        """Keep the callbacks: `answer` replies from the I/O thread; `start` runs a job from the listener thread."""
+        self._store = store
+        self._queues = queues
+        self._answer = answer
+        self._start = start
+        self._session: SessionId | None = None
+        self._waits = False
+        self._runs = False
+        self._given: Subscription | None = None
+        self._hearing: SessionId | None = None
+        self._healed: set[Token] = set()
+        self._telling = threading.Lock()
+
+    def hear(self, session: SessionId, pool: str) -> None:
+        """Subscribe to the jobs dispatched directly to this pool in a new session."""
+        self.close()
+        self._healed.clear()
+        self._hearing = session
+
+        def given(job: TakenJob) -> None:
+            """Start a job, on the listener thread, unless reconciliation found it first: it may have ended since."""
+            with self._telling:
+                if session != self._hearing or job.token in self._healed:
+                    return
+                if job.body.startswith(SEALED):  # this node can't decrypt it
+                    self._answer(TakeAnswered(session, (AssignedRange.of(job),), healing=False))
+                else:
+                    self._start(job)
+
+        self._given = self._store.hear(session, pool, given)
+
+    def close(self) -> None:
+        """Unsubscribe. No job is started after this returns."""
+        with self._telling:
+            self._hearing = None
+        if self._given is not None:
+            self._given.close()
+
+    def ask(self, session: SessionId, io: IoThread, *, poll: bool = False) -> None:
+        """Fetch the session's assigned jobs. A poll is skipped while a fetch is running."""
+        self._session = session  # also applies to a queued fetch
+        if self._waits or (poll and self._runs):
+            return
+        self._waits = True
+        io.run(self._next)
+
+    def heal(self, session: SessionId, io: IoThread, holding: Sequence[Held]) -> None:
+        """Reconcile: fetch the assigned jobs, and those that the store shows as running but `holding` lacks."""
+        io.run(lambda: self._call(session, holding))
+
+    def _next(self) -> None:
+        """Run the queued fetch, on the I/O thread."""
+        self._waits, self._runs = False, True  # later notifications need another fetch
+        try:
+            if self._session is not None:
+                self._call(self._session, None)
+        finally:
+            self._runs = False
+
+    def _call(self, session: SessionId, holding: Sequence[Held] | None) -> None:
+        healing = holding is not None
+        try:
+            answer = TakeAnswered(session, self._store.take(session, self._queues, holding).hands, healing)
+        except QueueError as error:
+            answer = TakeAnswered(session, (), healing, str(error))
+        if healing:
+            with self._telling:
+                # direct dispatch sends only single jobs
+                self._healed.update(hand.job.token for hand in answer.hands if len(hand.bodies) == 1)
+                self._answer(answer)
+        elif answer.hands or answer.error:
+            self._answer(answer)

@@ -1,0 +1,90 @@
+"""The leader's counts of waiting and admitted jobs by key. They serve only the dashboard and metrics."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.kv.periods import put_keys
+from callboard.core.kv.values import Change
+from callboard.core.kv.waiter_counts import put_counts
+from callboard.core.limits.tenants import tenants_of
+from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.waiter_counts import Names, waiter_groups
+from callboard.core.monitoring.minutes import MINUTE_MS
+from callboard.core.monitoring.rollups import KeyUse
+from callboard.core.ports.board import WAITING_MAX
+from callboard.core.records import LET_IN
+from callboard.core.storage.wait_lists import FOR_GATE
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+    from callboard.core.limits.admission import Admission
+    from callboard.core.ports import JobStore
+    from callboard.core.records import AdmissionStep, Epoch
+
+_INTERVAL_MS: Final = 5_000
+_PER_LIST_MS: Final = 0.1
+"""Time added to `_INTERVAL_MS` per wait list, so grouping takes 2% of the leader's time even with a million keys."""
+_AGAIN_MS: Final = 60_000
+"""Interval for rewriting unchanged counts, and the minimum between reads of the true lengths."""
+_RECOUNT_MS: Final = 600_000
+"""Maximum interval between reads of the true lengths. Pushes that race with a read are counted twice."""
+
+
+class WaiterCounter:
+    """The counts of one leader term. Used only by the leader's own thread."""
+
+    def __init__(self, store: JobStore) -> None:
+        """Start with empty counts."""
+        self._store = store
+        self._minute: int | None = None
+        self._names = Names(())
+        self._began: Counter[str] = Counter()
+        self._written: dict[str, int] = {}
+        self._next_ms = self._written_ms = self._recounted_ms = -math.inf
+
+    def goes_by(self, gates: Admission) -> None:
+        """Reset after the leader has reloaded its admission state."""
+        self._names, self._written = Names(gates.keys), {}
+        self._next_ms = -math.inf
+
+    def count(self, steps: Iterable[AdmissionStep], moved: Collection[str]) -> None:
+        """Count the jobs that these steps admitted."""
+        for step in steps:
+            if step.line == LET_IN != step.row.line and step.row.id in moved:
+                self._began.update({self._names.of(key) for key in about_of(step.row.about).keys})
+
+    def is_due(self, now_ms: int) -> bool:
+        """Return whether a past minute has admissions that are not stored yet."""
+        return bool(self._began) and now_ms // MINUTE_MS != self._minute
+
+    def turn(self, gates: Admission, epoch: Epoch, now_ms: int) -> None:
+        """Store a finished minute's admitted and waiting counts for the history. Store errors propagate."""
+        minute, self._minute = self._minute, now_ms // MINUTE_MS
+        if minute is None or minute == self._minute:
+            return
+        began, self._began = self._began, Counter()
+        lengths = gates.lengths
+        if gates.keyed and sum(lengths.values()) < WAITING_MAX:  # `note` corrects larger counts
+            lengths = self._store.lines([], lengths_of=FOR_GATE).lengths
+        waiting = {one.name: one.jobs for one in waiter_groups(lengths, self._names)}
+        if used := {name: KeyUse(began[name], waiting.get(name, 0)) for name in sorted({*began, *waiting})}:
+            self._store.note([Change([put_keys(minute, used)])], epoch)
+
+    def note(self, gates: Admission, epoch: Epoch, now_ms: int) -> None:
+        """Store the waiting counts if there are too many jobs for a reader to count. Store errors propagate."""
+        if now_ms < self._next_ms:
+            return
+        self._next_ms = now_ms + _INTERVAL_MS + _PER_LIST_MS * gates.lines
+        if sum(gates.lengths.values()) < WAITING_MAX:
+            return
+        if now_ms - self._recounted_ms >= (_AGAIN_MS if gates.overcounts else _RECOUNT_MS):
+            self._recounted_ms = now_ms
+            gates.recount(self._store.lines([], lengths_of=FOR_GATE).lengths)
+        if gates.lengths != self._written or now_ms - self._written_ms >= _AGAIN_MS:
+            counted = waiter_groups(gates.lengths, self._names), tenants_of(gates.lengths, self._names)
+            self._store.note([Change([put_counts(*counted, now_ms)])], epoch)
+            self._written, self._written_ms = dict(gates.lengths), now_ms

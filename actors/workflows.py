@@ -1,0 +1,206 @@
+"""The leader's processing of the change feed: advances workflows and wakes jobs, and drives sagas and admission."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
+
+from callboard.actors.admission import GATHER_S, AdmissionControl
+from callboard.actors.base import DISPATCHER
+from callboard.actors.sagas import Logged, check_sagas
+from callboard.core.kv.admission import holds_of
+from callboard.core.kv.children import parents_of
+from callboard.core.kv.events import call_in, put_call, waiter_of
+from callboard.core.kv.job_states import in_parts, states_of
+from callboard.core.kv.rerun import fit_for_anew
+from callboard.core.kv.runs import AWAITS, WAKES
+from callboard.core.kv.sagas import check_now
+from callboard.core.kv.values import Change, Drop, InList
+from callboard.core.leader.wakeups import Seen, called, calls_for_parents, settled, stays, wake_up
+from callboard.core.lifecycle import LIVE
+from callboard.core.records import FlowEnd, JobState
+from callboard.core.storage.change_feed import GATE
+from callboard.core.workflows.plan import Root
+from callboard.core.workflows.progress import AGAIN_S, LOOK_ENDED_S, all_to_look_at, moves_of, plan_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Sequence
+
+    from callboard.actors.base import Parts
+    from callboard.core.kv.values import KvEntry
+    from callboard.core.ports import FlowStore, JobStore
+    from callboard.core.records import Epoch, FlowChanges, FlowMove, JobChange, Plan, Survey
+
+FLOWS_TOPIC: Final = "flows"
+"""The topic that stores notify when the change feed has entries."""
+LOOK_S: Final = 10.0
+"""Fallback poll interval."""
+_LEAST: Final = 50
+"""Jobs that a workflow may start per operation, even if others have used up the limit."""
+
+
+class Woken(NamedTuple):
+    """The result of a round of wake-ups, with fields as in `Advanced`."""
+
+    ready: int = 0
+    goes_on: bool = False
+    next_s: float | None = None
+
+
+def call_parents(store: FlowStore, epoch: Epoch, news: Sequence[JobChange]) -> bool:
+    """Store wake-up calls for these changes before they are acknowledged. Return whether there were any."""
+    if calls := calls_for_parents(news):
+        store.note([Change([put_call(call) for call in calls])], epoch)
+    return bool(calls)
+
+
+def wake(store: FlowStore, epoch: Epoch, notes: Sequence[KvEntry], now_ms: int) -> Woken:
+    """Process the wake-up calls that are due. Store errors propagate."""
+    due = [note for note in notes if note.place <= now_ms]
+    if not due:
+        return Woken(next_s=(notes[0].place - now_ms) / 1000 if notes else None)
+    calls = {note: call for note in due if (call := call_in(note)) is not None}
+    boxes = list(dict.fromkeys(call.box for call in calls.values()))
+    waiting = dict(zip(boxes, store.notes([InList(AWAITS, box) for box in boxes]).notes, strict=True))
+    meant = {note: called(call, waiting[call.box]) for note, call in calls.items()}
+    sleepers = {waiter_of(one): one for some in meant.values() for one in some}
+    seen = _seen(store, list(dict.fromkeys([*boxes, *sleepers])), now_ms)
+    orders = {job_id: change for job_id, one in sleepers.items() if (change := wake_up(one, seen)) is not None}
+    ready, refused = 0, set[str]()
+    for part in in_parts(list(orders)):
+        noted = store.note([orders[job_id] for job_id in part], epoch)
+        ready += noted.ready
+        refused.update(job_id for job_id, done in zip(part, noted.done, strict=True) if not done)
+    store.note([Change([Drop(WAKES, note.id) for note in due if note not in calls]), *(
+        settled(note, call, seen, again=stays(list(map(waiter_of, meant[note])), refused, seen))
+        for note, call in calls.items())], epoch)
+    return Woken(ready, goes_on=True)
+
+
+def _seen(store: FlowStore, job_ids: Sequence[str], now_ms: int) -> Seen:
+    states = states_of(store, job_ids)
+    delayed = [job_id for job_id, state in states.items() if state is JobState.DELAYED]
+    holders = holds_of(store, delayed)
+    return Seen(now_ms, states, holders)
+
+
+class Advanced(NamedTuple):
+    """The result of one round.
+
+    Attributes:
+        ready: The number of jobs that became ready.
+        again: Partly processed workflows, to pass to the next round.
+        goes_on: Another round may have work, since a round's own writes also enter the change feed.
+        ended: The workflows that ended, with their outcomes.
+        next_s: Seconds until a wake-up may be due without a notification, or None.
+        logged: Saga events to log.
+    """
+
+    ready: int
+    again: frozenset[str]
+    goes_on: bool
+    ended: tuple[tuple[str, FlowEnd], ...] = ()
+    next_s: float | None = None
+    logged: Sequence[Logged] = ()
+
+
+def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] = (),
+            gating: AdmissionControl | None = None) -> Advanced:
+    """Run one round, which costs one read if nothing has changed. Store errors propagate.
+
+    Args:
+        store: The cluster's store.
+        epoch: The leader's epoch.
+        limit: The maximum number of changes to read, and of jobs to start.
+        again: The workflows that the previous round left partly processed.
+        gating: Admits jobs with keys or tenants, whose changes share the feed.
+    """
+    found = store.flow_news(epoch, limit, sorted(again))
+    called = call_parents(store, epoch, found.news)
+    done = _advance_flows(store, epoch, limit, found)
+    if found.calls or called:
+        woken = wake(store, epoch, found.calls, found.now_ms)
+        done = done._replace(ready=done.ready + woken.ready, goes_on=done.goes_on or called or woken.goes_on,
+                             next_s=woken.next_s)
+    if found.saga_ms is not None and found.saga_ms <= found.now_ms:
+        done = done._replace(goes_on=True, logged=check_sagas(cast("JobStore", store), epoch))
+    elif found.saga_ms is not None:
+        done = done._replace(next_s=min(done.next_s or LOOK_S, (found.saga_ms - found.now_ms) / 1000))
+    asked = [one for one in found.news if one.job_id.startswith(GATE)]
+    if gating is None or not (asked or gating.is_due(found.now_ms)):
+        return done
+    ready, goes_on = gating.advance(epoch, asked, more=found.more, read_ms=found.now_ms)
+    return done._replace(ready=done.ready + ready, goes_on=done.goes_on or goes_on)
+
+
+def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges) -> Advanced:
+    if not found.flows:
+        return Advanced(0, frozenset(), goes_on=found.more)
+    decide = partial(moves_of, found, states_of(store, all_to_look_at(found)), limit, min(_LEAST, limit))
+    moves = decide()
+    if asked := [job_id for move in moves for job_id in move.asks]:
+        moves = decide(fit_for_anew(cast("JobStore", store), asked))
+    receipt = store.advance_flows(epoch, _keeping_results(store, found, moves))
+    if found.saga_ms is not None:
+        check_now(store, [job_id for move in moves for job_id in move.cancel], epoch)
+    unfinished = frozenset(move.flow for move in moves if move.look_s == AGAIN_S)
+    ended = tuple((move.flow, move.end) for move in moves if move.end is not None)
+    return Advanced(receipt.ready, unfinished, goes_on=True, ended=ended)
+
+
+def _keeping_results(store: FlowStore, found: FlowChanges, moves: Sequence[FlowMove]) -> Sequence[FlowMove]:
+    """Keep the plan and the results of a pruned child for as long as its parent may come back for them."""
+    links = parents_of(store, [move.flow for move in moves if move.plan is None])
+    states = states_of(store, [link.parent for link in links.values()])
+    plans = {row.flow: row.plan for row in found.flows if row.flow in links and plan_of(row).root is Root.DONE
+             and states.get(links[row.flow].parent) in {*LIVE, JobState.FAILED}}
+    return [move._replace(plan=plans[move.flow], look_s=LOOK_ENDED_S) if move.flow in plans else move for move in moves]
+
+
+def settle(store: FlowStore, epoch: Epoch, limit: int, gating: AdmissionControl | None = None) -> int:
+    """Run rounds until no work is left, and return how many jobs became ready. For use without a cluster."""
+    ready, again, goes_on = 0, frozenset[str](), True
+    while goes_on:
+        done = advance(store, epoch, limit, again, gating)
+        ready, again, goes_on = ready + done.ready, done.again, done.goes_on
+    return ready
+
+
+class Flows:
+    """The driver of workflow and admission rounds. Used only by its Dispatcher's thread."""
+
+    def __init__(self, parts: Parts) -> None:
+        """Start with no state loaded."""
+        self._parts = parts
+        self._again: frozenset[str] = frozenset()
+        self._admission = AdmissionControl(parts.store)
+        self._gathers_until_s = 0.0
+
+    def begin(self) -> None:
+        """Reset for a new term."""
+        self._admission.begin()
+
+    def has_let_in(self) -> bool:
+        """See `AdmissionControl.has_let_in`."""
+        return self._admission.has_let_in()
+
+    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
+        """See `AdmissionControl.plan`."""
+        return self._admission.plan(survey, decide)
+
+    def advance(self, epoch: Epoch, limit: int) -> float:
+        """Run one round, and return the seconds until the next. Store errors propagate."""
+        if (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
+            return max(left_s, GATHER_S)
+        again, self._again = self._again, frozenset()
+        done = advance(self._parts.store, epoch, limit, again, self._admission)
+        self._again = done.again
+        self._gathers_until_s, self._admission.gather_s = self._parts.clock.boot_s() + self._admission.gather_s, 0.0
+        for flow, end in done.ended:
+            if end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP):
+                state = "completed" if end is FlowEnd.CONCLUDE else "failed"
+                self._parts.emit(DISPATCHER, "dispatcher.workflow_ended", job=flow, state=state)
+        for event, fields in done.logged:
+            self._parts.emit(DISPATCHER, event, **fields)
+        next_s = min(one for one in (self._admission.next_s, done.next_s, LOOK_S) if one is not None)
+        return 0.0 if done.goes_on else next_s

@@ -1,0 +1,141 @@
+"""In-process notifications. One thread, never the notifier's, calls all listeners of a topic.
+
+That is the thread of `Notifier`. A thread that receives notifications from other processes can use `Listeners`
+directly,
+which saves a thread switch.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from typing import TYPE_CHECKING, Final
+
+from callboard.backends.forks import renew_in_children
+from callboard.backends.threads import started
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_LOG: Final = logging.getLogger(__name__)
+
+
+class Listeners:
+    """Listeners by topic. Their callbacks run in the thread that uses `call`."""
+
+    def __init__(self) -> None:
+        """Start with no listeners."""
+        self._next_key = 0  # not reset after a fork, so inherited handles close nothing
+        self._begin()
+        renew_in_children(self)
+
+    def after_fork(self) -> None:
+        """Drop the parent's listeners in a forked child."""
+        self._begin()
+
+    def _begin(self) -> None:
+        self._wake = threading.Condition()
+        self._listeners: dict[str, dict[int, Callable[[], None]]] = {}
+
+    def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
+        """Register a non-blocking callback for a topic, until the handle is closed."""
+        with self._wake:
+            self._next_key += 1
+            self._listeners.setdefault(topic, {})[self._next_key] = callback
+            return SubscriptionHandle(self, topic, self._next_key)
+
+    def forget(self, topic: str, key: int) -> None:
+        """Stop calling one listener."""
+        with self._wake:
+            listeners = self._listeners.get(topic, {})
+            listeners.pop(key, None)
+            if not listeners:
+                self._listeners.pop(topic, None)
+
+    def topics(self) -> set[str]:
+        """Return the topics that have listeners."""
+        with self._wake:
+            return set(self._listeners)
+
+    def call(self, *topics: str) -> None:
+        """Call the listeners of these topics."""
+        with self._wake:
+            callbacks = [call for topic in topics for call in self._listeners.get(topic, {}).values()]
+        for callback in callbacks:
+            try:
+                callback()
+            except Exception:  # noqa: BLE001 - one listener's bug must not silence the others; it is logged
+                _LOG.exception("a notification callback failed; the others are still called")
+
+    def clear(self) -> None:
+        """Remove all listeners."""
+        with self._wake:
+            self._listeners.clear()
+
+
+class Notifier(Listeners):
+    """Listeners with their own callback thread.
+
+    Notifications of one topic that arrive while the thread is busy are coalesced. The thread starts with the first
+    listener. It is a daemon, so a program that forgets to close a store still exits.
+    """
+
+    def __init__(self, name: str) -> None:
+        """Name the thread."""
+        self._name = name
+        self._closed = False
+        super().__init__()
+
+    def _begin(self) -> None:
+        super()._begin()
+        self._notified: dict[str, None] = {}  # an ordered set
+        self._thread: threading.Thread | None = None
+
+    def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
+        """Register a non-blocking callback for a topic, until the handle is closed."""
+        with self._wake:
+            if self._thread is None and not self._closed:
+                self._thread = started(self._run, self._name)
+        return super().listen(topic, callback)
+
+    def ring(self, topic: str) -> None:
+        """Notify a topic's listeners. Never waits for a callback or raises."""
+        with self._wake:
+            if topic in self._listeners and topic not in self._notified and not self._closed:
+                self._notified[topic] = None
+                self._wake.notify()
+
+    def close(self) -> None:
+        """End the thread, and wait for it up to 5 s; called from a callback, it does not wait."""
+        with self._wake:
+            self._closed = True
+            self._listeners.clear()
+            self._wake.notify()
+            thread = self._thread
+        if thread is not None and thread is not threading.current_thread():
+            thread.join(timeout=5.0)
+
+    def _run(self) -> None:
+        while True:
+            with self._wake:
+                while not self._notified and not self._closed:
+                    self._wake.wait()
+                if self._closed:
+                    return
+                topics = list(self._notified)
+                self._notified.clear()
+            self.call(*topics)
+
+
+class SubscriptionHandle:
+    """One subscription. Implements `callboard.core.ports.Subscription`."""
+
+    def __init__(self, bells: Listeners, topic: str, key: int) -> None:
+        """Remember the listener to remove on `close`."""
+        self._notifier = bells
+        self._topic = topic
+        self._key = key
+
+    def close(self) -> None:
+        """Stop calling back. Idempotent."""
+        self._notifier.forget(self._topic, self._key)

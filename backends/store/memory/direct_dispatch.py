@@ -1,0 +1,70 @@
+"""Direct dispatch in the memory store; see `core/leader/direct_dispatch.py`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from callboard.core.leader.direct_dispatch import beats, given_topic
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Sequence
+
+    from callboard.core.records import DirectDispatch, Epoch
+
+    from .rows import JobRow, SessionRow
+    from .table import Table
+
+
+class Taker(NamedTuple):
+    """The pool that receives a pushed job, and the epoch of the rule that chose it."""
+
+    session: SessionRow
+    pool: str
+    epoch: Epoch
+
+
+def set_dispatch_rules(table: Table, epoch: Epoch, orders: Sequence[DirectDispatch]) -> None:
+    """Replace the dispatch rules. None are kept while an isolated job waits for an idle node."""
+    alone = any(queue.isolated and not queue.paused for queue in table.queues.values())
+    table.standing = epoch, {order.queue: order for order in orders if not alone}
+
+
+def taker_of(table: Table, queue: str, now_ms: int, listened: Collection[str]) -> Taker | None:
+    """Return the pool for a single pushed job, if its queue has a dispatch rule that still applies.
+
+    Args:
+        table: The table before the push.
+        queue: The job's queue.
+        now_ms: The store's time.
+        listened: The topics that have listeners.
+    """
+    epoch, order = table.standing[0], table.standing[1].get(queue)
+    if order is None or epoch is None or not _in_force(table, epoch) or _overtakes(table, queue):
+        return None
+    session = table.open_to(order.session, queue)
+    if session is None or not beats(now_ms - session.heard_ms, session.ttl_s * 1000):
+        return None
+    room = session.free(order.pool, queue)
+    held = session.pools[order.pool].capacity - room if order.pool in session.pools else 0
+    if min(room, order.most - held) < 1 or given_topic(order.session, order.pool) not in listened:
+        return None
+    return Taker(session, order.pool, epoch)
+
+
+def _in_force(table: Table, epoch: Epoch) -> bool:
+    return table.waiting and table.epoch == epoch
+
+
+def _overtakes(table: Table, queue: str) -> bool:
+    return table.queue(queue).has_waiting()
+
+
+def hand(table: Table, row: JobRow, taker: Taker, now_ms: int) -> str:
+    """Assign the new job to the pool as running, and return the topic to notify."""
+    token = table.next_token(taker.epoch)
+    table.queue(row.job.queue).ready.pop()  # the only entry; if left, it would match when the job is ready again
+    table.give(row, taker.session, token, now_ms)
+    table.take(row, now_ms)
+    table.made_ready.discard(row.job.queue)
+    taker.session.given.setdefault(taker.pool, []).append(row.taken(token))
+    return given_topic(taker.session.session, taker.pool)

@@ -1,0 +1,235 @@
+"""Notifications through Redis pub/sub. They are hints that may be late, duplicated or lost.
+
+One thread owns the listening connection, and is woken for a new topic by a message on its private channel. Another
+thread publishes, so notifying never waits for the server. Pending notifications of one topic are coalesced.
+"""
+
+from __future__ import annotations
+
+import logging
+import random
+import secrets
+import threading
+from typing import TYPE_CHECKING, Any, Final
+
+import redis
+
+from callboard.backends.forks import renew_in_children
+from callboard.backends.notifier import Listeners
+from callboard.backends.system import readable
+from callboard.backends.threads import started
+from callboard.core.errors import QueueError
+
+from .client import Refused, pack
+from .wire import plain_socket, quick_message
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable
+
+    from callboard.backends.notifier import SubscriptionHandle
+
+    from .client import RedisClient, Wire
+
+_LOG: Final = logging.getLogger(__name__)
+_SUBSCRIBED_S: Final = 2.0
+"""The longest that `listen` waits for the server to confirm a subscription before it returns anyway."""
+_QUIET_S: Final = 15.0
+"""The silence after which the connection is checked with PING."""
+_PAUSE_MIN_S: Final = 0.05
+_PAUSE_MAX_S: Final = 2.0
+
+
+class RedisNotifier:
+    """The topics of one store. Its threads start with the first listener and the first notification."""
+
+    def __init__(self, client: RedisClient, prefix: bytes) -> None:
+        """Create the notifier without starting threads.
+
+        Args:
+            client: The server's client.
+            prefix: The channel prefix, to which a topic's name is appended.
+        """
+        self._client = client
+        self._prefix = prefix
+        self._closed = False
+        self._hearing: threading.Thread | None = None
+        self._ringing: threading.Thread | None = None
+        self._listeners = Listeners()
+        self.said = b""
+        """The payload of the notification being delivered, usually empty. Valid only inside callbacks."""
+        self._begin()
+        renew_in_children(self)
+
+    def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
+        """Call back from the listener thread when the topic is notified. The callback must not block."""
+        handle = self._listeners.listen(topic, callback)
+        with self._wake:
+            known = topic in self._heard
+            if self._hearing is None and not self._closed:
+                self._hearing = started(self._hear, "callboard-redis-ears")
+        if not known:
+            self.ring(self._own)
+        with self._wake:
+            self._wake.wait_for(lambda: topic in self._heard or self._closed, _SUBSCRIBED_S)
+        return handle
+
+    def ring(self, topic: str) -> None:
+        """Notify the topic's listeners. Never blocks or raises."""
+        with self._wake:
+            if self._closed or topic in self._to_ring:
+                return
+            self._to_ring[topic] = None
+            if self._ringing is None:
+                self._ringing = started(self._ring, "callboard-redis-bells")
+            self._wake.notify_all()
+
+    def hears(self) -> bool:
+        """Return True if the subscription to the server is active."""
+        return self._own in self._heard
+
+    def close(self) -> None:
+        """End the threads. Idempotent."""
+        with self._wake:
+            self._closed = True
+            connection = self._connection
+            self._wake.notify_all()
+        if connection is not None:
+            connection.disconnect()  # interrupts the listener thread's read
+        for thread in (self._hearing, self._ringing):
+            if thread is not None and thread is not threading.current_thread():
+                thread.join(timeout=5.0)
+        self._listeners.clear()
+
+    def after_fork(self) -> None:
+        """Reset in a forked child, which lacks the parent's threads."""
+        self._begin()
+
+    def _begin(self) -> None:
+        self._own = f"own-{secrets.token_hex(8)}"
+        self._wake = threading.Condition()
+        self._heard: set[str] = set()  # subscriptions that the server has confirmed
+        self._before: set[str] = set()  # topics of a connection that has ended
+        self._to_ring: dict[str, None] = {}
+        self._hearing = self._ringing = None
+        self._connection: Wire | None = None
+
+    # The publisher thread
+
+    def _ring(self) -> None:
+        while True:
+            with self._wake:
+                while not self._to_ring and not self._closed:
+                    self._wake.wait()
+                if self._closed:
+                    return
+                topics = list(self._to_ring)
+                self._to_ring.clear()
+            for topic in topics:
+                try:
+                    self._client.call(pack(b"PUBLISH", self._prefix + topic.encode(), b""))
+                except Exception as error:  # noqa: BLE001 - only a hint: listeners also poll
+                    _LOG.debug("the notification %s was not sent: %s", topic, error)
+
+    # The listener thread
+
+    def _hear(self) -> None:
+        pause_s = _PAUSE_MIN_S
+        while not self._closed:
+            try:
+                self._connect_and_attend()
+            except (QueueError, Refused, redis.RedisError, OSError, ValueError) as error:
+                if not self._closed:
+                    _LOG.debug("notifications from %s are not being received: %s", self._client.address.shown, error)
+            except Exception:  # noqa: BLE001 - the thread lives as long as the store; a bug is logged
+                _LOG.exception("the notification listener had a bug; restarting it")
+            with self._wake:
+                heard, self._heard = self._heard, set()
+                self._before |= heard - {self._own}
+                if heard:  # the connection had worked, so reconnect at once
+                    pause_s = _PAUSE_MIN_S
+                    continue
+                self._wake.wait_for(lambda: self._closed, pause_s * random.uniform(0.5, 1.0))  # noqa: S311 - jitter
+            pause_s = min(2 * pause_s, _PAUSE_MAX_S)
+
+    def _connect_and_attend(self) -> None:
+        connection = self._client.connect()
+        try:
+            with self._wake:
+                self._connection = connection
+                again = set(self._before)
+            self._attend(connection, again)
+        finally:
+            with self._wake:
+                self._connection = None
+            connection.disconnect()
+
+    def _attend(self, connection: Wire, missed: set[str]) -> None:
+        """Listen until the connection ends. Topics in `missed` count as notified, to cover the gap in connections."""
+        asked = False
+        told: set[str] = set()
+        sock = plain_socket(connection)
+        while not self._closed:
+            self._subscribe(connection, told)
+            wait_s = _QUIET_S
+            if sock is not None and not (asked or missed or connection.can_read(timeout=0)):  # redis-py has no data
+                if self._read_raw(sock):
+                    continue
+                wait_s = 0.0
+            if not connection.can_read(timeout=wait_s):
+                if asked:
+                    raise OSError("the server is silent")
+                connection.send_packed_command([pack(b"PING")], check_health=False)
+                asked = True
+                continue
+            asked = False
+            self._note(connection.read_response())
+            if missed and missed & self._listeners.topics() <= self._heard:
+                self._listeners.call(*missed)
+                missed = set()
+                self._before.clear()
+
+    def _read_raw(self, sock: socket.socket) -> bool:
+        """Read notifications from the raw socket, so that a directly dispatched job starts sooner.
+
+        Return True after an empty notification, which may signal a new topic, and when closed. Otherwise redis-py takes
+        over: other data has arrived, or nothing for a long time.
+        """
+        while readable(_QUIET_S, sock.fileno()) and (message := quick_message(sock)) is not None:
+            self._deliver(*message)
+            if not message[1] or self._closed:
+                return True
+        return self._closed  # redis-py would reconnect
+
+    def _subscribe(self, connection: Wire, told: set[str]) -> None:
+        """Subscribe to exactly the topics with listeners. `told` tracks the subscriptions already requested."""
+        with self._wake:
+            topics = self._listeners.topics() | {self._own}
+            new = topics - told
+            gone = self._heard - topics  # confirmed ones only: a pending reply could be mistaken for a later one
+            self._heard -= gone
+        told |= new
+        told -= gone
+        for word, changed in ((b"SUBSCRIBE", new), (b"UNSUBSCRIBE", gone)):
+            if changed:
+                channels = [self._prefix + topic.encode() for topic in sorted(changed)]
+                connection.send_packed_command([pack(word, *channels)], check_health=False)
+
+    def _note(self, said: Any) -> None:
+        if not isinstance(said, list) or len(said) != 3 or not isinstance(said[1], bytes):  # noqa: PLR2004 - the reply's shape
+            return
+        kind, channel, _ = said
+        if kind == b"message":
+            self._deliver(channel, said[2])
+        elif kind == b"subscribe":
+            with self._wake:
+                self._heard.add(self._topic_of(channel))
+                self._wake.notify_all()
+
+    def _deliver(self, channel: bytes, said: bytes) -> None:
+        self.said = said
+        self._listeners.call(self._topic_of(channel))
+        self.said = b""
+
+    def _topic_of(self, channel: bytes) -> str:
+        return channel.removeprefix(self._prefix).decode("utf-8", "replace")

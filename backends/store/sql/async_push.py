@@ -1,0 +1,95 @@
+"""Transactional enqueue from asyncio, on the caller's async connection.
+
+A push takes several statements, with synchronous code that may block between them. Like every `apush` it runs in a
+thread, and submits each statement to the event loop. The loop is never blocked, and no driver is patched.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from inspect import iscoroutinefunction
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from callboard.core.errors import InvalidArgument
+
+from .caller_transaction import LoopConnection, loop_driver
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from callboard.backends.store_threads import StoreThreads
+
+T = TypeVar("T")
+
+
+async def within(given: object, act: Callable[[LoopConnection], T], threads: StoreThreads) -> T:
+    """Call `act` in a thread, within the transaction of the caller's connection.
+
+    Args:
+        given: A SQLAlchemy AsyncSession or AsyncConnection, or an asyncio driver's connection.
+        act: Called with the driver's connection.
+        threads: The store's thread pool.
+
+    Raises:
+        InvalidArgument: `given` is not an async connection.
+    """
+    raw = await _raw_of(given)
+    if not (driver := loop_driver(raw)):
+        raise InvalidArgument(
+            f"{type(given).__module__}.{type(given).__qualname__} is not an async connection: push(connection=) "
+            "must be called in the thread of its transaction, not from apush; apush takes SQLAlchemy's AsyncSession or "
+            "AsyncConnection, or an asyncio driver's connection")
+    loop = _Loop()
+    pushing = asyncio.ensure_future(threads.run(lambda: act(LoopConnection(raw, driver, loop.wait))))
+    try:
+        return await asyncio.shield(pushing)
+    except asyncio.CancelledError:
+        loop.cancel()
+        while not pushing.done():  # the caller rolls back next, so the thread must be done with the connection
+            with suppress(asyncio.CancelledError):  # anyio cancels each further await; the first is raised below
+                await asyncio.wait([pushing])
+        if not pushing.cancelled():
+            pushing.exception()  # mark the exception as retrieved
+        raise
+
+
+class _Loop:
+    """A handle on the running event loop for another thread. All methods but `wait` run in the loop's thread."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._running: asyncio.Task[Any] | None = None
+        self._cancelled = False
+
+    def wait(self, act: Callable[[], Awaitable[T]]) -> T:
+        """Run `act` on the loop and wait for its result."""
+        return asyncio.run_coroutine_threadsafe(self._run(act), self._loop).result()
+
+    async def _run(self, act: Callable[[], Awaitable[T]]) -> T:
+        if self._cancelled:
+            self._cancelled = False  # only once, because the rollback still has to run
+            raise asyncio.CancelledError
+        self._running = asyncio.current_task()
+        try:
+            return await act()
+        finally:
+            self._running = None
+
+    def cancel(self) -> None:
+        """Cancel the running statement, or else the next one."""
+        if self._running is None:
+            self._cancelled = True
+        else:
+            self._running.cancel()
+
+
+async def _raw_of(given: Any) -> object:
+    """Return the driver's connection. Begin SQLAlchemy's transaction first, so that its commit takes effect."""
+    if not hasattr(type(given), "get_raw_connection") and iscoroutinefunction(
+            getattr(type(given), "connection", None)):
+        given = await given.connection()  # an AsyncSession
+    if not hasattr(type(given), "get_raw_connection"):
+        return given
+    await given.exec_driver_sql("SELECT 1")  # some drivers begin only with the first statement
+    return (await given.get_raw_connection()).driver_connection

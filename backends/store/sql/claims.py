@@ -1,0 +1,144 @@
+"""Claiming of waiting jobs in three steps: choose them, number the assignments, write them.
+
+On a database server, the choice is sent with the opening of the transaction and the rest with the commit.
+"""
+
+from __future__ import annotations
+
+from operator import itemgetter
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from .changes import free_keys
+from .columns import frees_at_start
+from .expiries import drop_expiries
+from .range_cuts import do_at, grids
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.execution.prefetch import Handful
+
+    from .columns import TakenColumns
+    from .lock_sizing import LockSizing
+    from .range_cuts import Key
+    from .tx import Call, Tx
+
+Chosen = tuple[int, int, int, int, int, str | None, str, bytes, int, int]
+"""A chosen range.
+
+Columns: pack, first, till, batch size, bytes per job, unique key, id and options (both only with a unique key), whether
+it expires, and whether it has limits.
+"""
+_KEY: Final = itemgetter(0, 2)
+_PACK_JOBS: Final = itemgetter(3)
+_EACH_BYTES: Final = itemgetter(4)
+_ANY_BYTES: Final = 1 << 62
+_LONG_ROWS: Final = 32
+"""A locked multi-job range is awaited only if it is among this many at the head of a wait list."""
+
+
+class ClaimRequest(NamedTuple):
+    """A request for `jobs` jobs of a wait list, for which `rows` rows are locked initially."""
+
+    line: str
+    jobs: int
+    rows: int
+
+    def choose(self, rows: int, alive_ms: int = 0) -> Call:
+        """Build the call that locks the first ranges, skipping those that expire at or before `alive_ms`."""
+        return "leader.choose", self.line, rows, alive_ms
+
+    @property
+    def long_runs(self) -> Call:
+        """The call that lists the multi-job ranges which `choose` should get. It runs before `choose`."""
+        return "leader.long_runs", self.line, min(self.rows, _LONG_ROWS)
+
+
+class Choice:
+    """The first jobs of a wait list, locked once for all assignments of a plan.
+
+    Attributes:
+        ran_dry: An assignment got fewer jobs than it could have taken.
+    """
+
+    def __init__(self, tx: Tx, fronts: LockSizing, wish: ClaimRequest, alive_ms: int) -> None:
+        """Defer the choice until its first use."""
+        self._tx = tx
+        self._fronts = fronts
+        self._wish = wish
+        self._alive_ms = alive_ms
+        self._rows: list[Chosen] | None = None
+        self.ran_dry = False
+
+    def passed(self) -> Key | None:
+        """Return the first multi-job range that was skipped because another transaction has locked it."""
+        long = self._tx.run(*self._wish.long_runs).fetchall()
+        chosen = {(row[0], row[2]) for row in self._chosen()} if long else set[tuple[int, int]]()
+        return next(((pack, till) for pack, till in long if (pack, till) not in chosen), None)
+
+    def take(self, count: int, handful: Handful | None = None) -> list[Chosen]:
+        """Remove up to `count` jobs from the wait list, within the byte budget of `handful`."""
+        rows, whole = self._chosen(), 0
+        front: list[Chosen] = []
+        left_bytes = _ANY_BYTES if handful is None else handful.left_bytes
+        lone = rows[: max(0, count)]
+        if sum(map(_PACK_JOBS, lone)) == len(lone) and (size := sum(map(_EACH_BYTES, lone))) < left_bytes:
+            whole, count, left_bytes = len(lone), count - len(lone), left_bytes - size  # fast path of the loop below
+        for row in rows[whole:]:
+            if count <= 0 or left_bytes <= 0:
+                break
+            jobs = row[2] - row[1]
+            fit = jobs if jobs <= 1 else min(count, fitting(jobs, row[4], left_bytes))
+            count, left_bytes = count - fit, left_bytes - fit * row[4]
+            if fit < jobs:
+                front.append((row[0], row[1], row[1] + fit, *row[3:]))
+                rows[whole] = (row[0], row[1] + fit, *row[2:])
+                self._tx.do("cuts.trim_waits", row[0], row[2], row[1] + fit)
+                break
+            whole += 1
+        if handful is not None:
+            handful.left_bytes = left_bytes
+        self.ran_dry |= count > 0 and left_bytes > 0
+        self._rows = rows[whole:]
+        leave(self._tx, rows[:whole])
+        return rows[:whole] + front
+
+    def _chosen(self) -> list[Chosen]:
+        if self._rows is None:
+            self._rows = self._fronts.read(
+                *self._wish, lambda rows: self._tx.run(*self._wish.choose(rows, self._alive_ms)).fetchall())
+        return self._rows
+
+
+def fitting(jobs: int, each_bytes: int, left_bytes: int) -> int:
+    """Return how many jobs of a range fit a byte budget, including the one that exceeds it."""
+    return jobs if each_bytes <= 0 else min(jobs, -(-left_bytes // each_bytes))
+
+
+def leave(tx: Tx, runs: Sequence[Chosen]) -> None:
+    """Remove whole ranges from their wait list."""
+    do_at(tx, "cuts.leave_waits", [*map(_KEY, runs)])
+    drop_expiries(tx, [(run[0], run[2]) for run in runs if run[8]])
+
+
+class Assignments(NamedTuple):
+    """The columns that the rows of one assignment share. `taken_ms` is set if the jobs are taken immediately."""
+
+    session: int
+    queue: str
+    pool: str
+    epoch: int
+    assigned_ms: int
+    taken_ms: int | None
+    alone: int
+
+
+def may_be_plain(run: Chosen) -> bool:
+    """Return True if the range's assignment is plain, provided it has no row in `lives` when it is written."""
+    return run[5] is None and not run[9]
+
+
+def started(tx: Tx, chosen: Sequence[Chosen]) -> list[list[TakenColumns]]:
+    """Start assigned ranges immediately. Return the rows for their node, which are valid after the commit."""
+    free_keys(tx, [(run[5], run[6]) for run in chosen if run[5] is not None and frees_at_start(run[7])])
+    return [tx.ask(*call) for call in grids(tx, "leader.given", [*map(_KEY, chosen)])]

@@ -1,0 +1,104 @@
+"""Direct dispatch for stores whose commits wait for the disk; see `core/leader/direct_dispatch.py`.
+
+A push reads the dispatch target along with the queue's settings. Only if there is one does a single-job push lock the
+session and the queue, in the round trip that writes the job. It skips locked rows, so it never waits for them.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.errors import QueueError
+from callboard.core.leader.direct_dispatch import beats, given_topic
+from callboard.core.records import JobState, SessionId
+
+from .columns import unpack_queues
+from .store import SqlStore
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from callboard.core.records import DirectDispatch, Epoch
+
+    from .new_jobs import Alike
+    from .tx import Tx
+
+_SEPARATOR: Final = " "
+
+
+class DirectDispatcher:
+    """The direct dispatch of a single job, pushed to a queue that has a dispatch target."""
+
+    def __init__(self, tx: Tx, order: str, row: Alike, tell: Callable[[Tx, DirectDispatcher], None]) -> None:
+        """Queue the checks of the target. Their results arrive with the next statement.
+
+        Args:
+            tx: The push's transaction, which has not written the job yet.
+            order: The dispatch target, as stored in the queue's row.
+            row: The job.
+            tell: Arranges for the node to be notified after the commit.
+        """
+        epoch, session, most, self.pool = order.split(_SEPARATOR, 3)
+        self.epoch, self.session, self._most = int(epoch), SessionId(int(session)), int(most)
+        self._queue = row.queue
+        self._tell = tell
+        ((_, key, _, _),) = row.own
+        self._plain = int(key is None and row.common.gate is None)
+        self.pack = 0
+        self._locked = tx.ask("standing.lock", self.epoch, self.session, row.queue)
+        self._room = tx.ask("standing.room", self.session, self.pool, row.queue)
+
+    @property
+    def topic(self) -> str:
+        """The notification topic for the job."""
+        return given_topic(self.session, self.pool)
+
+    def carry_out(self, tx: Tx, pack: int) -> bool:
+        """Assign the job, whose batch is written, to the target pool. Return False if the target is no longer valid."""
+        if not self._locked or not self._room or not self._has_room(*self._room[0]):
+            return False
+        ttl_s, heard_ms = self._locked[0]
+        if heard_ms is None or not beats(tx.now_ms - heard_ms, ttl_s * 1000):
+            return False
+        self.pack = pack
+        tx.do("standing.give", self.session, self._queue, self.pool, self.epoch, tx.now_ms, pack, self._plain)
+        tx.moved(self._queue, None, JobState.RUNNING)
+        tx.hold(self.session, self._queue, 1)
+        self._tell(tx, self)
+        return True
+
+    def _has_room(self, queues: str, capacity: int, held: str | None) -> bool:
+        served = {share.queue for share in unpack_queues(queues)}
+        rows: dict[str, int] = json.loads(held or "{}")
+        return self._queue in served and sum(rows.get(queue, 0) for queue in served) < min(capacity, self._most)
+
+
+class DirectDispatchStore(SqlStore):
+    """A store that supports direct dispatch."""
+
+    _hearing: frozenset[SessionId] = frozenset()
+    """This process's sessions that listen for directly dispatched jobs."""
+
+    def _hears(self) -> bool:
+        """Return True if this process receives notifications while the server is reachable."""
+        return True
+
+    def _enable_dispatch(self, session: SessionId) -> None:
+        """Enable direct dispatch to the session. If the write fails, its next heartbeat repeats it."""
+        self._hearing |= {session}
+        try:
+            with self._act() as tx:
+                self._on_heartbeat(tx, session)
+        except QueueError:
+            return
+
+    def _on_heartbeat(self, tx: Tx, session: SessionId) -> None:
+        if session in self._hearing and self._hears():
+            tx.do("standing.heard", tx.now_ms, session)
+
+    def _store_dispatches(self, tx: Tx, epoch: Epoch, orders: Sequence[DirectDispatch]) -> None:
+        tx.do("standing.clear", tx.array([order.queue for order in orders]))
+        tx.many("standing.leave", [
+            (_SEPARATOR.join(map(str, (epoch.number, order.session, order.most, order.pool))), order.queue)
+            for order in sorted(orders, key=lambda order: order.queue)])

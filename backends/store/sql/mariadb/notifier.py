@@ -1,0 +1,251 @@
+"""Notifications between nodes, through a polled table of topics and, on one machine, also through sockets."""
+
+from __future__ import annotations
+
+import logging
+import secrets
+import threading
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from pymysql.constants import ER
+from pymysql.err import MySQLError
+
+from callboard.backends.forks import renew_in_children
+from callboard.backends.notifier import Notifier, SubscriptionHandle
+from callboard.backends.socket_notifier import SocketNotifier
+from callboard.backends.store.sql.mariadb.connection import READ_TIMEOUT_S, MariadbConnection
+from callboard.backends.store.sql.mariadb.errors import code_of
+from callboard.backends.store.sql.mariadb.listener import Listener, key_of
+from callboard.backends.store.sql.mariadb.literals import Listed, Many, Written, statement
+from callboard.backends.threads import started
+from callboard.core.errors import QueueError, StoreUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from callboard.backends.store.sql.mariadb.connection import Raw
+    from callboard.core.ports import Subscription
+
+_LOG: Final = logging.getLogger(__name__)
+_PAUSE_MIN_S: Final = 0.1
+_PAUSE_MAX_S: Final = 5.0
+_KEEP_S: Final = 20
+"""The retention of a notification. The table holds about 46,000, and each awaited job that ends adds one."""
+_TIDY_S: Final = 5.0
+_NOW: Final = Written("unix_timestamp()")
+_REST_S: Final = 10.0
+"""The idle time after which the sending connection is closed, because it counts against the server's limit."""
+
+
+class MariadbNotifier:
+    """Notifications between all clients of a store. Only slow polling makes up for a lost one.
+
+    One thread receives (`Listener`) and one sends. Each has its own connection, because nothing can be sent on one
+    while the server waits on it.
+    """
+
+    def __init__(
+        self, connect: Callable[[float], Raw], statements: Mapping[str, str], subject: str, wait_s: float, *,
+        callers: bool = False,
+    ) -> None:
+        """Set up the notifier, which connects at the first subscription or notification.
+
+        Args:
+            connect: Opens a connection with the given read timeout in seconds.
+            statements: The dialect's statements.
+            subject: A name shared by all clients of the store.
+            wait_s: The time `listen` waits for the server. After that, listening starts in the background.
+            callers: If True, notify the leader of jobs pushed in callers' own transactions.
+        """
+        self._connect = connect
+        self._statements = statements
+        self._wait_s = wait_s
+        self._callers = callers
+        self._here = Notifier("callboard-bells")
+        self._near = SocketNotifier(subject)
+        self._tidy_s = 0.0
+        self._closed = False
+        self._begin()
+        renew_in_children(self)
+
+    def after_fork(self) -> None:
+        """Reset in a forked child, which lacks the parent's threads and needs its own sender id."""
+        self._begin()
+
+    def _begin(self) -> None:
+        self._sender = secrets.token_hex(8)
+        self._listener = Listener(self._connect, self._statements, self._here, self._sender, callers=self._callers)
+        self._changed = threading.Condition()
+        self._to_ring: set[str] = set()
+        self._thread: threading.Thread | None = None
+
+    def listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
+        """Call `callback` at each notification on `topic`, until the subscription is closed."""
+        here = self._here.listen(topic, callback)
+        near: Subscription | None = None
+        with suppress(StoreUnavailable):  # no safe directory for sockets, so only the table is used
+            near = self._near.listen(topic, callback)
+        self._listener.start()
+        with self._changed:
+            self._start()
+            self._changed.notify_all()
+        self._listener.wait_for(topic, self._wait_s)
+        return _Handle(self, topic, here, near)
+
+    def ring(self, topic: str) -> None:
+        """Notify listeners on this machine now, and others in the background. Never blocks or raises."""
+        self.ring_near(topic)
+        with self._changed:
+            if self._closed:
+                return
+            self._to_ring.add(topic)
+            self._start()
+            self._changed.notify_all()
+
+    def ring_near(self, topic: str) -> None:
+        """Notify listeners in this process and on this machine."""
+        self._near.ring(topic)
+        self._here.ring(topic)
+        self._listener.mark_active()
+
+    def ringing(self, *topics: str) -> str:
+        """Return the SQL that notifies other machines, for callers that already have a connection."""
+        rows = Listed(Many((key_of(topic), secrets.randbits(63), "" if topic == self._listener.own else self._sender,
+                            _NOW))
+                      for topic in sorted(topics, key=key_of))  # InnoDB locks them in this order
+        return statement(self._statements["bells.ring"]).filled((rows,))
+
+    def hears(self) -> bool:
+        """Return True if notifications from the server are being received."""
+        return self._listener.hears
+
+    def forget(self, topic: str) -> None:
+        """Record that a subscription has closed."""
+        self._listener.forget(topic)
+
+    def close(self) -> None:
+        """Stop sending and receiving notifications."""
+        self._listener.end()
+        with self._changed:
+            self._closed = True
+            if self._listener.started:
+                self._to_ring.add(self._listener.own)  # ends the server-side wait
+            self._changed.notify_all()
+            thread = self._thread
+        if thread is not None and thread is not threading.current_thread():
+            thread.join(timeout=5.0)
+        self._listener.join()
+        self._near.close()
+        self._here.close()
+
+    def _start(self) -> None:
+        if self._closed or self._thread is not None:
+            return
+        self._thread = started(self._run, "callboard-ring")
+
+    def _run(self) -> None:
+        pause_s = _PAUSE_MIN_S
+        while not self._closed or self._to_ring:
+            self._served = False
+            try:
+                self._serve()
+            except (MySQLError, OSError, QueueError) as error:
+                if self._served:  # the connection may have died while idle
+                    pause_s = _PAUSE_MIN_S
+                    continue
+                if not self._closed:
+                    _LOG.warning("other nodes can't be notified while the store is unavailable; they poll: %s", error)
+            except Exception:  # noqa: BLE001 - the thread lives as long as the store; a bug is logged
+                _LOG.exception("the notification sender had a bug; restarting it")
+            else:
+                pause_s = _PAUSE_MIN_S
+                continue
+            pause_s = min(pause_s * 2, _PAUSE_MAX_S)
+            with self._changed:
+                if self._changed.wait_for(lambda: self._closed, pause_s):
+                    return
+
+    def _serve(self) -> None:
+        """Send notifications until there have been none for `_REST_S`."""
+        self._has_work_within(None)
+        if self._closed and not self._to_ring:
+            return
+        raw = self._connect(READ_TIMEOUT_S)
+        try:
+            connection = MariadbConnection(raw)
+            while self._has_work_within(_REST_S):
+                self._work_off(connection)
+                self._served = True
+                if self._closed:
+                    return
+        finally:
+            if raw.open:
+                raw.close()
+
+    def _work_off(self, connection: MariadbConnection) -> None:
+        """Handle the pending topics. This is a separate function so that the idle thread holds no reference to them."""
+        new, to_ring = self._next()
+        if new:
+            keys = Many(key_of(topic) for topic in new)
+            self._listener.know(new, connection.run(self._statements["bells.rung"], (keys,)).fetchall())
+            to_ring.append(self._listener.own)  # restart the listener's wait with the new topics
+        if to_ring:
+            # Also while closing: a leader may just have resigned.
+            self._send_or_keep(connection, to_ring)
+
+    def _has_work(self) -> bool:
+        return bool(self._closed or self._to_ring or self._listener.new())
+
+    def _has_work_within(self, wait_s: float | None) -> bool:
+        with self._changed:
+            return self._changed.wait_for(self._has_work, wait_s)
+
+    def _next(self) -> tuple[list[str], list[str]]:
+        """Return the newly subscribed topics, and take those to notify."""
+        with self._changed:
+            to_ring, self._to_ring = sorted(self._to_ring), set()
+        return self._listener.new(), to_ring
+
+    def _send_or_keep(self, connection: MariadbConnection, topics: Sequence[str]) -> None:
+        """Send notifications. If the connection has died, keep them for the next one."""
+        try:
+            self._send(connection, topics)
+        except (MySQLError, OSError):
+            with self._changed:
+                self._to_ring.update(topics)
+            raise
+
+    def _send(self, connection: MariadbConnection, topics: Sequence[str]) -> None:
+        if time.monotonic() - self._tidy_s > _TIDY_S:
+            self._tidy_s = time.monotonic()
+            connection.run(self._statements["bells.drop_old"], (_KEEP_S,))
+        ringing = self.ringing(*topics)
+        try:
+            connection.send([ringing])
+        except MySQLError as error:
+            if code_of(error) != ER.RECORD_FILE_FULL:
+                raise
+            connection.run(self._statements["bells.drop_all"])  # a full table rejects even existing topics
+            connection.send([ringing])
+
+
+class _Handle:
+    """One listener; `callboard.core.ports.Subscription`."""
+
+    def __init__(self, bells: MariadbNotifier, topic: str, here: SubscriptionHandle, near: Subscription | None) -> None:
+        """Remember what to close."""
+        self._notifier: MariadbNotifier | None = bells
+        self._topic = topic
+        self._here = here
+        self._near = near
+
+    def close(self) -> None:
+        """Unsubscribe. Idempotent."""
+        bells, self._notifier = self._notifier, None
+        if bells is not None:
+            self._here.close()
+            if self._near is not None:
+                self._near.close()
+            bells.forget(self._topic)

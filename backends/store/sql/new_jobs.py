@@ -1,0 +1,94 @@
+"""Conversion of new jobs to rows. Most jobs of a push share their options, so these are encoded and sent once."""
+
+from __future__ import annotations
+
+from itertools import groupby
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.records import NewBatch
+from callboard.core.storage.batches import join_pieces, options_of, pack_options, shared_of
+from callboard.core.storage.ids import HEAD
+from callboard.core.storage.placement import pushed_due_ms, pushed_expiry_ms, pushed_spot, waits_for_others
+from callboard.core.storage.wait_lists import state_in
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+    from callboard.core.records import JobState, NewJob
+    from callboard.core.storage.placement import Spot
+
+OWN: Final = 4
+"""The number of trailing columns of `producer.insert` that differ within a group."""
+Own = tuple[str, str | None, bytes, int]
+
+
+class Common(NamedTuple):
+    """The columns of `producer.insert` that a group's batches share."""
+
+    queue: str
+    name: str
+    priority: int
+    due_ms: int
+    pushed_ms: int
+    expires_ms: int | None
+    gate: bytes | None
+    options: bytes
+
+
+class Alike(NamedTuple):
+    """A group of consecutive batches with the same options.
+
+    Attributes:
+        spot: Their wait list and position.
+        own: The id, unique key, bodies and size of each batch.
+    """
+
+    spot: Spot
+    common: Common
+    own: Sequence[Own]
+
+    @property
+    def queue(self) -> str:
+        return self.common.queue
+
+    @property
+    def state(self) -> JobState:
+        return state_in(self.spot.line)
+
+
+def pack_id(pack: NewBatch) -> str:
+    """Return the batch's stored id."""
+    return pack.job.id[:-4] + HEAD
+
+
+def rows_of(parts: Sequence[NewJob | NewBatch], now_ms: int, aging_s: Mapping[str, float]) -> list[Alike]:
+    """Convert jobs to rows, keeping their order. `aging_s` is keyed by queue."""
+    groups: list[Alike] = []
+    for kind, following in groupby(parts, type):
+        some: list[Any] = list(following)
+        if kind is NewBatch:
+            groups += [_group(pack.job, [(pack_id(pack), None, join_pieces(pack.bodies), len(pack.bodies))], now_ms,
+                              aging_s[pack.job.queue]) for pack in some]
+        else:
+            groups += [_group(jobs[0], [(job.id, job.unique, job.body, 1) for job in jobs], now_ms,
+                              aging_s[jobs[0].queue]) for jobs in _alike(some)]
+    return groups
+
+
+def lone_row(job: NewJob, now_ms: int, aging_s: float) -> Alike:
+    """Convert a single job to a row."""
+    return _group(job, ((job.id, job.unique, job.body, 1),), now_ms, aging_s)
+
+
+def _alike(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
+    for _, alike in groupby(jobs, shared_of):
+        some = list(alike)
+        # The wait list of a job with limits also depends on its id.
+        yield from [some] if some[0].gate is None else [list(part) for _, part in groupby(some, waits_for_others)]
+
+
+def _group(first: NewJob, own: Sequence[Own], now_ms: int, aging_s: float) -> Alike:
+    expires_ms = pushed_expiry_ms(first, now_ms)
+    common = Common(first.queue, first.name, first.priority, pushed_due_ms(first, now_ms), now_ms, expires_ms,
+                    first.gate, pack_options(options_of(first)))
+    return Alike(pushed_spot(first, now_ms, aging_s), common, own)

@@ -1,0 +1,37 @@
+"""The polling interval for servers that can't send notifications."""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+POLL_MIN_S: Final = 0.005
+"""The interval during activity. A notification from another machine then arrives after 2 to 3 ms."""
+POLL_MAX_S: Final = 0.05
+"""The interval after a while without notifications."""
+LIVELY_S: Final = 1.0
+"""The time for which polling stays fast after a notification."""
+_SLOWER: Final = 1.2
+_RESTS: Final = 5
+_REST_MAX_S: Final = 0.25
+
+
+class PollInterval:
+    """An interval that is short during activity and grows when idle."""
+
+    def __init__(self) -> None:
+        """Start with the shortest interval."""
+        self._pause_s = POLL_MIN_S
+        self._lively_s = time.monotonic()
+
+    def next_s(self, *, lively: bool, took_s: float = 0.0) -> float:
+        """Return the wait before the next poll. `lively` means that the last poll found something.
+
+        A slow poll lengthens the wait, which leaves a busy server or machine to its real work.
+        """
+        now_s = time.monotonic()
+        if lively:
+            self._lively_s = now_s
+        quick = now_s - self._lively_s < LIVELY_S
+        self._pause_s = POLL_MIN_S if quick else min(self._pause_s * _SLOWER, POLL_MAX_S)
+        return max(self._pause_s, min(took_s * _RESTS, _REST_MAX_S))

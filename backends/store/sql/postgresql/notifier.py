@@ -1,0 +1,177 @@
+"""Notifications through LISTEN and NOTIFY, on a process's shared connection to the database."""
+
+from __future__ import annotations
+
+import secrets
+import threading
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+from callboard.backends.forks import renew_in_children
+from callboard.backends.notifier import Notifier, SubscriptionHandle
+from callboard.core.leader.direct_dispatch import GIVEN
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Mapping
+
+    from .connection import PostgresqlConnection
+    from .notify_connection import NotifyConnection
+
+    Watch = Callable[[PostgresqlConnection, Collection[str]], Mapping[str, str]]
+    """A poll that returns, for each topic, a value that changes whenever the topic would be notified."""
+
+SEPARATOR: Final = "\n"
+"""The separator between a dispatched job's topic and its payload."""
+
+
+class PostgresqlNotifier:
+    """Notifications between all clients of a store. Only slow polling makes up for a lost one.
+
+    LISTEN does not work behind a transaction pooler. There, the state behind each topic is polled every few
+    milliseconds.
+    """
+
+    def __init__(self, line: NotifyConnection, channel: str, wait_s: float, watch: Watch) -> None:
+        """Set up the notifier, which connects at the first subscription or notification.
+
+        Args:
+            line: The shared connection.
+            channel: This installation's channel.
+            wait_s: The time the first `listen` waits for the server. After that, listening starts in the background.
+            watch: Polls the topics if LISTEN is unavailable.
+        """
+        self._line = line
+        self.channel = channel
+        self._wait_s = wait_s
+        self.watch = watch
+        self._here = Notifier("callboard-bells")
+        self.closed = False
+        self._begin()
+        renew_in_children(self)
+
+    def after_fork(self) -> None:
+        """Reset in a forked child, which lacks the parent's thread and needs its own sender id."""
+        self._begin()
+
+    def _begin(self) -> None:
+        self._sender = secrets.token_hex(4)
+        self._lock = threading.Lock()
+        self._to_ring: set[str] = set()
+        self._listens = threading.Event()
+        self._left: threading.Event | None = None
+        self._deaf = self._hearing = self._polls = False
+        self._seen: Mapping[str, str] = {}
+        self._said: dict[str, deque[str]] = {}
+
+    def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
+        """Call `callback` at each notification on `topic`, until the subscription is closed."""
+        handle = self._here.listen(topic, callback)
+        self._join()
+        if self._polls:
+            self._line.nudge()
+        self._listens.wait(self._wait_s)
+        return handle
+
+    def ring(self, topic: str) -> None:
+        """Notify listeners in this process now, and others in the background. Never blocks or raises."""
+        self.notify_local(topic)
+        with self._lock:
+            if self.closed:
+                return
+            self._to_ring.add(topic)
+        self._join()
+        self._line.nudge()
+
+    def notify_local(self, topic: str) -> None:
+        """Notify listeners in this process."""
+        self._here.ring(topic)
+
+    def listen_for(self, topic: str, callback: Callable[[str], None]) -> SubscriptionHandle:
+        """Subscribe to a topic that starts with `GIVEN`, passing each payload to `callback`."""
+        said = self._said.setdefault(topic, deque())
+
+        def tell() -> None:
+            while said:
+                callback(said.popleft())
+
+        return self.listen(topic, tell)
+
+    def deliver_local(self, topic: str, text: str) -> None:
+        """Notify listeners in this process, with a payload."""
+        if (said := self._said.get(topic)) is not None:
+            said.append(text)
+            self.notify_local(topic)
+
+    def payload(self, topic: str) -> str:
+        """Return the NOTIFY payload for a topic. The sender id in it prevents a second local delivery."""
+        return f"{self._sender}:{topic}"
+
+    def hears(self) -> bool:
+        """Return True while LISTEN is active. Polling does not count, because it does not report jobs due soon."""
+        return self._hearing
+
+    def close(self) -> None:
+        """Stop sending and receiving notifications."""
+        with self._lock:
+            self.closed = True
+            left = self._left
+        if left is not None:
+            self._line.nudge()
+            left.wait(5.0)
+        self._here.close()
+
+    def _join(self) -> None:
+        with self._lock:
+            if self.closed or self._left is not None:
+                return
+            self._left = threading.Event()
+        self._line.join(self)
+
+    # Called by `NotifyConnection`
+
+    def take_pending(self) -> list[str]:
+        """See `Subscriber`."""
+        with self._lock:
+            topics, self._to_ring = sorted(self._to_ring), set()
+        return [self.payload(topic) for topic in topics]
+
+    def hear(self, payload: str) -> None:
+        """See `Subscriber`."""
+        sender, _, topic = payload.partition(":")
+        if sender == self._sender:
+            return
+        if topic.startswith(GIVEN):
+            topic, _, text = topic.rpartition(SEPARATOR)
+            self.deliver_local(topic, text)
+        else:
+            self.notify_local(topic)
+
+    def connected(self, *, polls: bool) -> None:
+        """See `Subscriber`."""
+        self._polls = polls
+        if not polls:
+            missed, self._deaf = sorted(self._here.topics()) if self._deaf else [], True
+            for topic in missed:  # it may have been notified while disconnected
+                self.notify_local(topic)
+            self._hearing = True
+        self._listens.set()
+
+    def look(self, connection: PostgresqlConnection) -> bool | None:
+        """See `Subscriber`."""
+        topics = self._here.topics()
+        before, self._seen = self._seen, self.watch(connection, topics) if topics else {}
+        rung = [topic for topic in topics if topic in self._seen and self._seen[topic] != before.get(topic)]
+        for topic in rung:
+            self.notify_local(topic)
+        return bool(rung) if topics else None
+
+    def silent(self) -> None:
+        """See `Subscriber`."""
+        self._hearing = False
+        self._listens.set()  # subscribers fall back to polling
+
+    def left(self) -> None:
+        """See `Subscriber`."""
+        self._hearing = False
+        if self._left is not None:
+            self._left.set()

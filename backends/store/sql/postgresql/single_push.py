@@ -1,0 +1,58 @@
+"""The push of a single job as one statement, in a transaction of its own or in a caller's.
+
+In any unusual case the statement writes nothing and the general path takes over: an existing id; a new, limited or full
+queue; direct dispatch; another database; a snapshot that may be stale.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from callboard.backends.store.sql.duplicate_ids import heads_of
+from callboard.backends.store.sql.new_jobs import lone_row
+from callboard.backends.store.sql.versions import SCHEMA_VERSION
+from callboard.core.leader.direct_dispatch import may_be_given
+from callboard.core.leader.due import DUE_TOPIC
+from callboard.core.records import JobState
+from callboard.core.storage.placement import waits_for_others
+
+if TYPE_CHECKING:
+    from callboard.core.records import NewJob
+
+
+def is_plain(job: NewJob) -> bool:
+    """Return whether the statement writes all that the job needs: it has no rows for unique keys, expiry or batches."""
+    return job.unique is None and job.expires_s is None and not waits_for_others(job) and not heads_of((job.id,))
+
+
+def is_refused(job: NewJob, aging_ms: int | None, max_depth: int | None, order: str | None) -> bool:
+    """Return whether the statement would write nothing to a queue with these settings."""
+    return (max_depth is not None or (aging_ms is not None and job.priority != 0)
+            or (order is not None and may_be_given((job,))))
+
+
+def topic_of(job: NewJob) -> str:
+    """Return the topic by which the leader learns of the job."""
+    if job.gate is not None:
+        return "flows"
+    return DUE_TOPIC if job.delay_s > 0 else "leader"
+
+
+def values_of(job: NewJob, store_id: str, aging_s: float, most: int | None, now_ms: int | None,
+              channel: str | None) -> tuple[object, ...]:
+    """Return the parameters of `producer.push_lone`.
+
+    Args:
+        job: A job for which `is_plain` is true.
+        store_id: The id of the opened store.
+        aging_s: The store's default aging.
+        most: The queue's job limit, or None while the queue is far below it.
+        now_ms: The time, or None for the server's.
+        channel: The channel that a caller's commit notifies, or None in the store's own transaction.
+    """
+    row = lone_row(job, 0, aging_s)
+    ready = row.state is JobState.READY
+    by_order = channel is None and may_be_given((job,))
+    return (job.queue, job.name, job.priority, row.common.due_ms, row.common.options, job.id, job.body, int(not ready),
+            int(ready), store_id, SCHEMA_VERSION, *row.spot, most, job.gate, now_ms, int(by_order), channel,
+            None if channel is None else f":{topic_of(job)}")

@@ -1,0 +1,66 @@
+"""Simulated jobs with limit keys and tenants."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.records import KeyLimit, NewJob
+
+if TYPE_CHECKING:
+    import random
+    from collections.abc import Iterator
+
+ORDERED: Final = {"two": KeyLimit(running=2), "each:*": KeyLimit(running=2), "rate": KeyLimit(rate=3, per_s=2.0)}
+"""The limits set by an operator. Any other key has a concurrency limit of one."""
+MOST: Final = {"one": 1, "two": 2, "each:a": 2, "each:b": 2, "besieged": 1}
+"""The resulting concurrency limit of each key."""
+KEYS: Final = (("one",), ("two",), ("one", "two"), ("each:a",), ("each:b", "one"), ("rate",), ("rate", "two"))
+SIEGE: Final = "siege"
+"""The name of jobs that run until all others have ended, unless a node dies under them."""
+THROTTLED: Final = "throttled"
+"""The name of jobs that sometimes throttle their keys."""
+BRIEF: Final = "brief"
+"""The name of jobs that take some tens of milliseconds."""
+FLOOD: Final = 50
+"""Jobs that one tenant pushes at once."""
+_KINDS: Final = ("ok",) * 8 + ("flaky", "flaky", "long", "once", "bad", THROTTLED)
+
+
+def gate(rng: random.Random, queue: str) -> bytes:
+    """Return a random encoded key specification."""
+    return pack_about(KeySpec(queue, rng.choice(KEYS), None, rng.choice((0, 0, 5))))
+
+
+def batches(rng: random.Random) -> Iterator[list[NewJob]]:
+    """Yield the jobs of each push."""
+    if rng.random() < 0.3:  # these must block only the jobs with the same key
+        yield [_job(f"siege{number}", SIEGE, "a", KeySpec("a", ("besieged",), None, 5)) for number in range(4)]
+    for number in range(rng.choice((0, 20, 40))):
+        queue = rng.choice("aab")
+        about = KeySpec(queue, rng.choice(KEYS), rng.choice((None, None, Tenant("big"))), rng.choice((0, 0, 5)))
+        yield [_job(f"k{number}", rng.choice(_KINDS), queue, about, rng.choice((0.0, 0.0, 0.0, 1.5)))]
+    if rng.random() < 0.3:
+        yield [_job(f"big{number}", "ok", "b", KeySpec("b", (), Tenant("big"))) for number in range(FLOOD)]
+        for number in range(3):
+            yield [_job(f"small{number}", "ok", "b", KeySpec("b", (), Tenant("small", rng.choice((1.0, 3.0)))))]
+
+
+def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
+    """Yield bursts of jobs with one key, in place of `batches`, to trigger prefetching.
+
+    Some are not eligible for it.
+    """
+    for burst in range(4):
+        jobs: list[NewJob] = []
+        key, queues = rng.choice(("two", "two", "each:a")), rng.choice(("a", "a", "ab"))
+        for number in range(rng.choice((15, 30))):
+            kind = rng.choice(_KINDS) if rng.random() < 0.2 else BRIEF
+            keys = ("one", key) if rng.random() < 0.05 else (key,)
+            about = KeySpec(rng.choice(queues), keys, rng.choice((None,) * 7 + (Tenant("big"),)), 0, kind != "once")
+            jobs.append(_job(f"b{burst}-{number}", kind, about.queue, about))
+        yield jobs
+
+
+def _job(job_id: str, kind: str, queue: str, about: KeySpec, delay_s: float = 0.0) -> NewJob:
+    return NewJob(job_id, kind, queue, b"", delay_s=delay_s, at_most_once=kind == "once", gate=pack_about(about))

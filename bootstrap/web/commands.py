@@ -1,0 +1,371 @@
+"""The dashboard's buttons: their confirmations, required roles and admin commands.
+
+A page renders a button from its `Ask`, and the server rebuilds that from the submitted fields, so the confirmation is
+the same with and without JavaScript.
+
+A module with commands of its own passes them to `bring` once, at import.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.client import send_event
+from callboard.core.cluster.command_check import FORGET_MAX
+from callboard.core.errors import InvalidArgument, NotFound, QueueError
+from callboard.core.kv.causes import failed_for
+from callboard.core.messages import (
+    CancelJob,
+    DrainNode,
+    PauseSchedule,
+    PurgeQueue,
+    RemoveSchedule,
+    RetryFailed,
+    RetryJobs,
+    Scale,
+    SetLimits,
+    SetPaused,
+)
+from callboard.reads.family import remedies
+from callboard.reads.sleepers import sleeper_of
+from callboard.web.access import Role
+from callboard.web.bulk import Task
+from callboard.web.job_commands import cancel, forget, retry, retry_steps
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from callboard.core.messages import Message
+    from callboard.web.failed import Group
+    from callboard.web.page_context import Links, PageContext
+    Fields = Mapping[str, str]
+    from collections.abc import Iterator
+
+ANSWERS: Final = {"yes": True, "no": False}
+"""The buttons for an event, and the values that they send."""
+
+
+def retry_the_rest(look: PageContext, key: str, until_ms: int, jobs: int) -> None:
+    """Retry up to `jobs` jobs that failed with cause `key` by `until_ms`. They are searched for as the task runs."""
+    store = look.client.store
+    parts = failed_for(store, key, min(until_ms, store.store_now_ms()), jobs)
+    task, seen = Task("Retry", look.person.name, jobs), set[str]()
+
+    def orders() -> Iterator[tuple[Message, int]]:
+        for failed in parts:
+            tops = {one.retry.id: one.retry for one in remedies(store, failed).values()}
+            found = [job for job in tops.values() if job.id not in seen]
+            seen.update(tops)
+            task.total -= len(failed) - len(found)  # retrying a parent covers all its children
+            for at in range(0, len(found), FORGET_MAX):
+                some = found[at : at + FORGET_MAX]
+                yield RetryJobs(tuple(job.id for job in some), tuple(job.token for job in some)), len(some)
+
+    look.tasks.begin(task, orders())
+
+
+class Ask(NamedTuple):
+    """A button.
+
+    Attributes:
+        order: Its key in ORDERS.
+        label: Its text.
+        question: The confirmation prompt. Empty if none is needed.
+        fields: The other form fields that it submits.
+        typed: A number that the user must type to confirm an irreversible command.
+        tone: `fail` for a destructive action, `main` for the primary one.
+    """
+
+    order: str
+    label: str
+    question: str
+    fields: Mapping[str, str]
+    typed: str = ""
+    tone: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """An admin command that a page can offer.
+
+    Attributes:
+        role: The required role.
+        ask: Builds the button from its fields.
+        act: Runs the command.
+        back: Returns the URL to show afterwards.
+    """
+
+    role: Role
+    ask: Callable[[Fields], Ask]
+    act: Callable[[PageContext, Fields], None]
+    back: Callable[[Links, Fields], str]
+
+
+def field(fields: Fields, name: str) -> str:
+    """Return a required field. Raises InvalidArgument."""
+    if not fields.get(name):
+        raise InvalidArgument(f"the admin command is missing the field {name}")
+    return fields[name]
+
+
+def number_in(fields: Fields, name: str) -> int:
+    """Return a required field as a whole number. Raises InvalidArgument."""
+    text = field(fields, name).replace(",", "").strip()
+    if not text.isascii() or not text.isdecimal():
+        raise InvalidArgument(f"{name.replace('_', ' ')} must be a whole number, not {text[:60]!r}")
+    return int(text[:20])
+
+
+def _jobs(fields: Fields) -> str:
+    """Format the number of affected jobs."""
+    number = number_in(fields, "jobs")
+    return f"{number:,} job{'s' * (number != 1)}"
+
+
+def gives(message: Callable[[Fields], Message]) -> Callable[[PageContext, Fields], None]:
+    """Return an action that sends one command on behalf of the user."""
+    return lambda look, fields: look.order(message(fields))
+
+
+# Queues
+
+
+def _pause(fields: Fields) -> Ask:
+    queue = field(fields, "queue")
+    return Ask("pause", "Pause", f"Pause {queue}? Running jobs and pushes continue; nothing new starts until "
+                                 "somebody resumes it.", {"queue": queue})
+
+
+def _purge(fields: Fields) -> Ask:
+    queue, jobs = field(fields, "queue"), number_in(fields, "jobs")
+    wait = f"wait{'s' * (jobs == 1)}"
+    return Ask("purge", "Forget what waits…", f"Forget the {_jobs(fields)} that {wait} in {queue}? They can't be "
+                                              "brought back.", {"queue": queue, "jobs": str(jobs)}, str(jobs), "fail")
+
+
+def _limits(fields: Fields) -> Message:
+    """Build the command that sets a queue's maximum depth and preserves its aging."""
+    depth = number_in(fields, "max_depth") if fields.get("max_depth", "").strip() else None
+    aging = fields.get("aging_s", "")
+    try:
+        aging_s = float(aging) if aging else None
+    except ValueError:
+        raise InvalidArgument(f"aging must be seconds, not {aging[:60]!r}") from None
+    return SetLimits(field(fields, "queue"), depth, aging_s)
+
+
+def _to_queue(to: Links, fields: Fields) -> str:
+    return to.queue(field(fields, "queue"))
+
+
+# Nodes and cron entries
+
+
+def _drain(fields: Fields) -> Ask:
+    node = field(fields, "node")
+    return Ask("drain", "Drain", f"Stop assigning jobs to {node}? Running jobs continue.", {"node": node})
+
+
+def _remove(fields: Fields) -> Ask:
+    name = field(fields, "entry")
+    return Ask("remove", "Remove", f"Remove {name}? A program that adds it again brings it back.", {"entry": name},
+               tone="fail")
+
+
+def _run(fields: Fields) -> Ask:
+    name = field(fields, "entry")
+    return Ask("run", "Run now", f"Run {name} now? Its next run stays as it is.", {"entry": name})
+
+
+def _pause_entry(fields: Fields) -> Ask:
+    name = field(fields, "entry")
+    return Ask("pause-entry", "Pause", f"Pause {name}? Runs that fall due while it is paused are skipped.",
+               {"entry": name})
+
+
+def _run_now(look: PageContext, fields: Fields) -> None:
+    look.client.run_entry(field(fields, "entry"), by=look.person.name)
+
+
+# Failures by cause
+
+
+def _group(look: PageContext, fields: Fields) -> Group:
+    for group in look.now.failed.groups:
+        if group.key == field(fields, "cause"):
+            return group
+    raise NotFound("no failed job has this cause any more")
+
+
+def _retry_one(fields: Fields) -> Ask:
+    again = "again" if fields.get("again") else "first"
+    what = f"one {fields['parent']}" if fields.get("parent") else "one"
+    return Ask("retry-one", f"Retry {what} {again}", "", {"cause": field(fields, "cause")})
+
+
+def _try(look: PageContext, fields: Fields) -> None:
+    """Retry the group's newest job, whose arguments are the most likely to be valid still."""
+    group = _group(look, fields)
+    newest, now_ms = group.known.newest, look.client.store.store_now_ms()
+    job = group.remedy.retry
+    look.order(RetryFailed(job.id, job.token))
+    look.kept.failures.tries(group.cause, newest.id, now_ms, job.id)
+
+
+def _retry_cause(fields: Fields) -> Ask:
+    return Ask("retry-cause", f"Retry the other {number_in(fields, 'jobs'):,}", f"Retry {_jobs(fields)}?",
+               {name: field(fields, name) for name in ("cause", "jobs", "until")}, tone="main")
+
+
+def _retry_others(look: PageContext, fields: Fields) -> None:
+    """Retry the jobs that had failed when the button was rendered."""
+    retry_the_rest(look, _group(look, fields).key, number_in(fields, "until"), number_in(fields, "jobs"))
+
+
+def to_page(page: str) -> Callable[[Links, Fields], str]:
+    """Return a `Command.back` function for a fixed page."""
+    return lambda to, _: to.page(page)
+
+
+# Workflows
+
+
+def step_label(name: str) -> str:
+    """Return a step's name for a sentence. Generated names are quoted, or they would read as plain words."""
+    return f"step “{name}”" if name in {"job", "jobs"} else name
+
+
+def _retry_step(fields: Fields) -> Ask:
+    """Build the button that retries one step or all failed steps."""
+    step, steps = fields.get("step", ""), number_in(fields, "steps")
+    what = step_label(step) or f"{steps:,} steps"
+    question = f"Retry {what}? What waits for {'it' if steps == 1 else 'them'} goes on when that is done."
+    return Ask("retry-step", f"Retry {what} and go on", question,
+               {"flow": field(fields, "flow"), "step": step, "steps": str(steps)}, tone="main")
+
+
+def _cancel_flow(fields: Fields) -> Ask:
+    question = "Cancel every step that is not done? Steps set to always run will still run."
+    return Ask("cancel-flow", "Cancel the rest", question, {"flow": field(fields, "flow")}, tone="fail")
+
+
+def _to_flow(to: Links, fields: Fields) -> str:
+    return to.flow(field(fields, "flow"))
+
+
+# Events
+
+
+def _answer(fields: Fields) -> Ask:
+    name, word = field(fields, "event"), field(fields, "answer")
+    if word not in ANSWERS:
+        raise InvalidArgument(f"an answer is {' or '.join(ANSWERS)}, not {word[:60]!r}")
+    sent = {"job": field(fields, "job"), "event": name, "answer": word, "flow": fields.get("flow", "")}
+    return Ask("send", f"{name}: {word}", f"Answer {name} with {word}? The first answer holds.", sent,
+               tone="main" if ANSWERS[word] else "")
+
+
+def _send(look: PageContext, fields: Fields) -> None:
+    """Send an event only if the job still waits for it: the page may be days old."""
+    job_id, name, store = field(fields, "job"), field(fields, "event"), look.client.store
+    job = store.job(job_id)
+    if job is None:
+        raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
+    one = sleeper_of(store, job)
+    asks = one is not None and name in one.asks(store.store_now_ms())
+    if not asks or not send_event(look.client.queue, job_id, name, ANSWERS[fields["answer"]], look.person.name):
+        raise QueueError(f"nothing was sent: job {job_id} does not wait for the event {name[:200]!r} now. It had its "
+                         "answer already, its time is over, or it was cancelled; its page says which")
+
+
+def _to_asker(to: Links, fields: Fields) -> str:
+    return _to_flow(to, fields) if fields.get("flow") else to.job(field(fields, "job"))
+
+
+# Jobs: one, the selected ones, or all that match
+
+
+def _of_jobs(order: str, label: str, question: str, tone: str, *, typed: bool = False) -> Callable[[Fields], Ask]:
+    """Return a builder of buttons for jobs. `question` has a placeholder for their description."""
+
+    def ask(fields: Fields) -> Ask:
+        ids = field(fields, "id").split() if fields.get("id") else []
+        number = len(ids) if ids else number_in(fields, "jobs")
+        one = "job" in fields
+        what = "this job" if one else f"{number:,} job{'s' * (number != 1)}"
+        sent = {name: fields[name] for name in ("id", "q", "job", "looked", "until") if fields.get(name)}
+        told = label if one else f"{label} {'' if ids else 'all '}{number:,}{'…' if typed else ''}"
+        return Ask(order, told, question.format(what), {**sent, **({} if ids else {"jobs": str(number)})},
+                   str(number) if typed and not one else "", tone)
+
+    return ask
+
+
+def _retry(fields: Fields) -> Ask:
+    ask = _of_jobs("retry", "Retry", "Retry {}?", "main")(fields)
+    if not (parent := fields.get("parent")):
+        return ask
+    return ask._replace(label=f"Retry parent {parent}", fields={**ask.fields, "parent": parent},
+                        question=f"Retry job {field(fields, 'id')}? Its failed children are retried with it.")
+
+
+def _to_jobs(to: Links, fields: Fields) -> str:
+    return to.job(fields["job"]) if fields.get("job") else to.page("jobs", q=fields.get("q", ""))
+
+
+ORDERS: Final[dict[str, Command]] = {
+    "pause": Command(Role.OPERATE, _pause, gives(lambda f: SetPaused(field(f, "queue"), paused=True)), _to_queue),
+    "resume": Command(Role.OPERATE, lambda f: Ask("resume", "Resume", "", {"queue": field(f, "queue")}, tone="main"),
+                      gives(lambda f: SetPaused(field(f, "queue"), paused=False)), _to_queue),
+    "scale": Command(Role.OPERATE, lambda f: Ask("scale", "Set", "", {"queue": field(f, "queue")}),
+                     gives(lambda f: Scale(field(f, "queue"), number_in(f, "slots"))), _to_queue),
+    "unscale": Command(Role.OPERATE, lambda f: Ask("unscale", "Clear override", "", {"queue": field(f, "queue")}),
+                       gives(lambda f: Scale(field(f, "queue"), None)), _to_queue),
+    "limit": Command(Role.OPERATE, lambda f: Ask("limit", "Set", "", {"queue": field(f, "queue")}), gives(_limits),
+                     _to_queue),
+    "purge": Command(Role.DELETE, _purge, gives(lambda f: PurgeQueue(field(f, "queue"))), _to_queue),
+    "drain": Command(Role.OPERATE, _drain, gives(lambda f: DrainNode(field(f, "node"))), to_page("nodes")),
+    "undrain": Command(Role.OPERATE, lambda f: Ask("undrain", "Give it jobs again", "", {"node": field(f, "node")}),
+                       gives(lambda f: DrainNode(field(f, "node"), draining=False)), to_page("nodes")),
+    "run": Command(Role.OPERATE, _run, _run_now, to_page("schedule")),
+    "pause-entry": Command(Role.OPERATE, _pause_entry, gives(lambda f: PauseSchedule(field(f, "entry"))),
+                           to_page("schedule")),
+    "resume-entry": Command(
+        Role.OPERATE, lambda f: Ask("resume-entry", "Resume", "", {"entry": field(f, "entry")}, tone="main"),
+        gives(lambda f: PauseSchedule(field(f, "entry"), paused=False)), to_page("schedule")),
+    "remove": Command(Role.DELETE, _remove, gives(lambda f: RemoveSchedule(field(f, "entry"))), to_page("schedule")),
+    "retry-one": Command(Role.OPERATE, _retry_one, _try, to_page("failures")),
+    "retry-cause": Command(Role.OPERATE, _retry_cause, _retry_others, to_page("failures")),
+    "retry-step": Command(Role.OPERATE, _retry_step, retry_steps, _to_flow),
+    "cancel-flow": Command(Role.OPERATE, _cancel_flow, gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
+    "send": Command(Role.OPERATE, _answer, _send, _to_asker),
+    "retry": Command(Role.OPERATE, _retry, retry, _to_jobs),
+    "cancel": Command(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits ends at once, what runs is "
+                                                                 "stopped.", "fail", typed=True), cancel, _to_jobs),
+    "forget": Command(Role.DELETE, _of_jobs("forget", "Forget", "Forget {}? That can't be taken back.", "fail",
+                                            typed=True), forget, _to_jobs),
+}
+
+
+def bring(orders: Mapping[str, Command]) -> None:
+    """Register a module's commands in ORDERS under the names that their buttons submit. Names must be unique."""
+    if taken := sorted(ORDERS.keys() & orders.keys()):
+        raise ValueError(f"there are commands named {', '.join(taken)} already: choose other names")
+    ORDERS.update(orders)
+
+
+def order_of(fields: Fields) -> Command:
+    """Return the command that a button submitted. Raises NotFound."""
+    name = fields.get("order", "")
+    if name not in ORDERS:
+        raise NotFound(f"there is no admin command {name[:60]!r}")
+    return ORDERS[name]
+
+
+def is_sure(ask: Ask, fields: Fields) -> bool:
+    """Return True if the user has given any required confirmation, including the typed number."""
+    if not ask.question:
+        return True
+    typed = "".join(filter(str.isdecimal, fields.get("typed", "")))
+    return fields.get("sure") == "yes" and (not ask.typed or typed == ask.typed)

@@ -1,0 +1,178 @@
+"""Rerunning a finished job with edited arguments, as a new job. The original is unchanged."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.body import read_body
+from callboard.core.codec import is_deep
+from callboard.core.definitions.argument_keys import filled
+from callboard.core.definitions.options import HEADERS_MAX, JobOptions, patterns_in
+from callboard.core.definitions.unset import without_unset
+from callboard.core.errors import CodecError, Conflict, InvalidArgument, NotFound, QueueError
+from callboard.core.kv.changes import Changed, record
+from callboard.core.kv.debounce import find_job
+from callboard.core.lifecycle import FINISHED
+from callboard.core.registry import registry
+from callboard.core.storage.ids import is_member
+from callboard.core.text.printable import json_text
+from callboard.reads.workflows import is_flow
+from callboard.web.access import Role
+from callboard.web.commands import Ask, Command, bring, field
+from callboard.web.job_texts import CALL_MAX, value_text
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from callboard.core.body import Body
+    from callboard.core.records import JobRecord
+    from callboard.web.page_context import Links, PageContext
+
+ORDER: Final = "run-edited"
+ROLE: Final = Role.DELETE
+"""The highest role, because arbitrary arguments can make a job do things that no program intended."""
+TEXTS_MAX_BYTES: Final = 16 << 10
+"""The total size of editable arguments. URL encoding can triple it, and forms have a size limit."""
+FROM: Final = "edited-from"
+"""The new job's header that holds the original's id."""
+_FIELD: Final = "argument."
+_LOG: Final = logging.getLogger("callboard.orders")
+
+
+class Argument(NamedTuple):
+    """An argument in the form.
+
+    Attributes:
+        field: The form field's name. Empty if the argument is read-only.
+        kind: `text`, `JSON`, or the reason it can't be edited.
+    """
+
+    name: str
+    text: str
+    field: str
+    kind: str
+
+
+def refusal(look: PageContext, job: JobRecord) -> str:
+    """Return the reason the user can't edit this job, or "" if they can."""
+    if not (look.may(ROLE) and look.person.sees):
+        return f"to edit a job needs the role {ROLE.name.lower()}"
+    if is_member(job.id) or is_flow(job):
+        return "a workflow and its jobs can't be edited: retry a step, or have it done once more by `callboard rerun`"
+    if job.state not in FINISHED:
+        return "a job is edited when it has ended, or it would run twice: cancel it first"
+    try:
+        read_body(job.body)
+    except CodecError:
+        return "the job's arguments are encrypted or no longer stored"
+    return ""
+
+
+def arguments_of(look: PageContext, job: JobRecord) -> list[Argument]:
+    """Return the form fields of an editable job."""
+    room_bytes, found = TEXTS_MAX_BYTES, list[Argument]()
+    body = _made_of(read_body(job.body))
+    secret = look.masks.mask_arguments(job, body.arguments)
+    for name, value in body.arguments.items():
+        text, kind = ("", "masked") if name in secret else _typed(value, body.unset.get(name))
+        size_bytes = len(f"{_FIELD}{name}{text}".encode()) + text.count("\n")  # browsers send CRLF
+        if kind in {"text", "JSON"} and size_bytes > room_bytes:
+            kind = "too long"
+        if kind in {"text", "JSON"} and name.isprintable():
+            room_bytes -= size_bytes
+            found.append(Argument(name, text, _FIELD + name, kind))
+        else:
+            text = value_text(value, CALL_MAX + 1)
+            found.append(Argument(name, text if len(text) <= CALL_MAX else f"{text[:CALL_MAX]}…", "", kind))
+    return found
+
+
+def _made_of(body: Body) -> Body:
+    """Return the constructor's original arguments, so that a class that transforms them does not do so twice."""
+    return body.first or body
+
+
+def _typed(value: Any, unset: object) -> tuple[str, str]:
+    """Return a value's editable text and kind, provided that it survives a round trip."""
+    if isinstance(value, str) and value.replace("\n", "").isprintable():
+        return value, "text"
+    if not is_deep(value):
+        value = without_unset(value, unset)  # each field in the text of an edited argument counts as set
+        text = json_text(value, indent=2)
+        if json.loads(text) == value:
+            return text, "JSON"
+    return "", "not JSON"
+
+
+def _read(one: Argument, typed: str) -> Any:
+    text = typed.replace("\r\n", "\n")
+    if one.kind == "text":
+        return text
+    try:
+        return json.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise InvalidArgument(f'nothing was pushed: {one.name} must be JSON, such as 5, true, "a text" or [1, 2] '
+                              f"({error})") from None
+
+
+def ask(fields: Mapping[str, str]) -> Ask:
+    """Build the submit button. Filling in the form is confirmation enough."""
+    return Ask(ORDER, "Run as a new job", "", {name: field(fields, name) for name in ("job", "drawn")}, tone="main")
+
+
+def _new_id(fields: Mapping[str, str]) -> str:
+    """Derive the new job's id from the form, so that a double submit is idempotent."""
+    said = sorted((name, text) for name, text in fields.items() if name in {"job", "drawn"} or name.startswith(_FIELD))
+    return f"edited-{hashlib.sha256(json.dumps(said).encode()).hexdigest()[:24]}"
+
+
+def _run(look: PageContext, fields: Mapping[str, str]) -> None:
+    job_id, new_id = field(fields, "job"), _new_id(fields)
+    job = find_job(look.client.store, job_id)
+    if job is None:
+        raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
+    if why := refusal(look, job):
+        raise InvalidArgument(why)
+    body = read_body(job.body)
+    changed = {one.name: _read(one, fields[one.field]) for one in arguments_of(look, job)
+               if one.field and fields.get(one.field, one.text).replace("\r\n", "\n") != one.text}
+    pushed = look.client.push_named(job.name, changed, original=_made_of(body), id=new_id, **_options(look, job, body))
+    if pushed != new_id:
+        raise Conflict(f"nothing was pushed: job {pushed} holds the unique key of these arguments", job=pushed)
+    _LOG.info("job %s was edited, and pushed as %s, by %s", job.id, new_id, look.person.name)
+    try:
+        record(look.client.store, Changed("RunEdited", job.queue, look.person.name, number=1))
+    except QueueError as error:  # the push has still succeeded
+        _LOG.warning("the push of %s was not recorded in the list of changes: %s", new_id, error.message)
+
+
+def _options(look: PageContext, job: JobRecord, body: Body) -> dict[str, Any]:
+    """Return the original's stored options, except keys and tags derived from arguments, which are recomputed."""
+    headers = {**body.options.get("headers", {}), FROM: job.id}
+    if len(headers) > HEADERS_MAX:
+        del headers[FROM]
+    made = _made_of_arguments(look, job.name, body)
+    own = {name: value for name in ("tags", "limit", "tenant", "serial")
+           if (value := body.options.get(name)) != getattr(made, name)}
+    return {"queue": job.queue, "priority": job.priority, "at_most_once": job.at_most_once, "delay": 0,
+            "max_attempts": job.max_attempts, "headers": headers, **own}
+
+
+def _made_of_arguments(look: PageContext, name: str, body: Body) -> JobOptions:
+    """Return the options that the job's definition derives from its arguments. Raises UnknownJob."""
+    spec = look.client.job_spec(name) if registry.find(name) is None else registry.spec(name)
+    if (patterns := patterns_in(spec.options, JobOptions())) is not None:
+        with suppress(InvalidArgument):  # the original push must have set them explicitly
+            return filled(name, patterns, body, spec.key_defaults)
+    return JobOptions()
+
+
+def _to_new(to: Links, fields: Mapping[str, str]) -> str:
+    return to.job(_new_id(fields))
+
+
+bring({ORDER: Command(ROLE, ask, _run, _to_new)})

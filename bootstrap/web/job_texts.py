@@ -1,0 +1,64 @@
+"""Jobs as lines of text."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.body import read_body
+from callboard.core.codec import is_deep
+from callboard.core.errors import CodecError, Unsealed
+from callboard.core.text.printable import json_text
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from callboard.core.records import JobRecord
+
+CALL_MAX: Final = 300
+"""The maximum characters of a job's arguments on one line."""
+
+
+class Line(NamedTuple):
+    """A job on one line.
+
+    Attributes:
+        arguments: The arguments as written in a call.
+        note: A remark at the end of the line.
+    """
+
+    id: str
+    name: str
+    arguments: str
+    state: str
+    note: str = ""
+
+
+def value_text(value: Any, limit: int) -> str:
+    """Format a value as JSON, truncated to about `limit` characters."""
+    if isinstance(value, (str, bytes)):
+        return json_text(value[:limit])  # truncate first, to avoid encoding a megabyte
+    return "(nested too deeply)" if is_deep(value) else json_text(value)[:limit]
+
+
+def arguments_text(arguments: Mapping[str, Any], limit: int = CALL_MAX) -> str:
+    """Format arguments as in a call, truncated to `limit` characters."""
+    parts: list[str] = []
+    room = limit
+    for name, value in arguments.items():
+        parts.append(f"{name}={value_text(value, room)}")
+        room -= len(parts[-1])
+        if room <= 0:
+            break
+    text = ", ".join(parts)
+    return text if len(text) <= limit else f"{text[:limit]}…"
+
+
+def line_of(record: JobRecord, note: str = "", limit: int = CALL_MAX) -> Line:
+    """Format a job on one line. Unreadable arguments are replaced by the reason."""
+    try:
+        arguments = arguments_text(read_body(record.body).arguments, limit)
+    except Unsealed:
+        arguments = "encrypted"
+    except CodecError:
+        arguments = "unreadable"
+    return Line(record.id, record.name, arguments, record.state.name.lower(), note)

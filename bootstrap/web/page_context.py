@@ -1,0 +1,152 @@
+"""The context of a page request: user, time zone, cached reads and links."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Self
+from urllib.parse import unquote, urlencode
+from zoneinfo import ZoneInfo
+
+from callboard.web.job_texts import CALL_MAX, line_of
+from callboard.web.redaction import HIDDEN, Masks, veiled
+from callboard.web.request_origin import RequestOrigin
+from callboard.web.snapshot import Snapshot, read_snapshot
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+    from datetime import tzinfo
+
+    from starlette.requests import Request
+
+    from callboard.client import Client
+    from callboard.core.messages import Message
+    from callboard.core.records import JobRecord
+    from callboard.web.access import Person, Role
+    from callboard.web.bulk import Tasks
+    from callboard.web.failed import Group
+    from callboard.web.job_texts import Line
+    from callboard.web.reads import Round
+    from callboard.web.snapshot import Kept
+
+_ZONE_MAX: Final = 64
+
+
+class Links:
+    """A builder of page URLs under the application's mount point."""
+
+    def __init__(self, root: str) -> None:
+        """Use `root`, the mount point's absolute or relative path without a trailing slash."""
+        self.root = root
+
+    @classmethod
+    def of(cls, request: Request) -> Self:
+        """Return the links for a request's mount point."""
+        return cls(RequestOrigin.of(request.scope).root)
+
+    def page(self, name: str, /, **query: Any) -> str:
+        """Return a page's URL. The overview's name is empty."""
+        return f"{self.root}/{name}" + (f"?{urlencode(query)}" if query else "")
+
+    def queue(self, name: str) -> str:
+        """Return a queue's URL."""
+        return self.page("queue", name=name)
+
+    def job(self, job_id: str) -> str:
+        """Return a job's URL."""
+        return self.page("job", id=job_id)
+
+    def flow(self, flow_id: str, **query: Any) -> str:
+        """Return a workflow's URL."""
+        return self.page("workflow", id=flow_id, **query)
+
+
+class Times:
+    """A formatter of times in the user's zone.
+
+    Attributes:
+        is_local: True if the browser sent a known zone. Otherwise times are in UTC.
+    """
+
+    def __init__(self, name: str) -> None:
+        """Use the time zone that the browser reported."""
+        self._zone: tzinfo
+        try:  # not cron.zone, which scans all zones for a suggestion: this runs every two seconds
+            self._zone, self.name, self.is_local = ZoneInfo(name), name, True
+        except (KeyError, ValueError, OSError):
+            self._zone, self.name, self.is_local = UTC, "UTC", False
+
+    @classmethod
+    def of(cls, request: Request) -> Self:
+        """Read the zone from the URL-encoded cookie that the script sets."""
+        return cls(unquote(request.cookies.get("callboard_zone", ""))[:_ZONE_MAX])
+
+    def at(self, ms: float, form: str = "%H:%M") -> str:
+        """Format a time, or return "?" if it is out of range."""
+        try:
+            return datetime.fromtimestamp(ms / 1000, self._zone).strftime(form)
+        except (OverflowError, ValueError, OSError):
+            return "?"
+
+    def day(self, ms: int, now_ms: int) -> str:
+        """Format a time, with its date unless that is today."""
+        date = self.at(ms, "%F")
+        if date in ("?", self.at(now_ms, "%F")):
+            return self.at(ms)
+        return f"{self.at(ms, '%a')} {int(self.at(ms, '%d'))} {self.at(ms, '%b, %H:%M')}"
+
+
+@dataclass(frozen=True, slots=True)
+class PageContext:
+    """The context of one page request."""
+
+    client: Client
+    reads: Round
+    kept: Kept
+    tasks: Tasks
+    person: Person
+    times: Times
+    to: Links
+    query: Mapping[str, str]
+
+    @property
+    def now(self) -> Snapshot:
+        """The cluster snapshot that all viewers share."""
+        return self.reads.get("snapshot", lambda: read_snapshot(self.client, self.kept))
+
+    def order(self, message: Message) -> None:
+        """Run an admin command on behalf of the user. Raises QueueError."""
+        self.client.order(message, by=self.person.name)
+
+    def many(self, title: str, orders: Sequence[tuple[Message, int]]) -> None:
+        """Run commands, each paired with its job count, as a bulk task.
+
+        One for a single job runs inline and may raise.
+        """
+        if len(orders) == 1 and orders[0][1] == 1:
+            self.order(orders[0][0])
+        elif orders:
+            self.tasks.start(title, self.person.name, orders)
+
+    @property
+    def masks(self) -> Masks:
+        """The redaction of secret arguments."""
+        return Masks(self.person.masks, partial(self.kept.task_names.get, self.client))
+
+    def shown(self, record: JobRecord) -> JobRecord:
+        """Return the job redacted for this user. Pages must render only such records."""
+        return self.masks.masked(record) if self.person.sees else veiled(record)
+
+    def line(self, record: JobRecord, note: str = "", limit: int = CALL_MAX) -> Line:
+        """Format a job on one line, redacted for this user."""
+        line = line_of(self.shown(record), note, limit)
+        return line if self.person.sees else line._replace(arguments=HIDDEN)
+
+    def message(self, group: Group) -> str:
+        """Return a failure group's error message, if the user may see it."""
+        return group.known.message if self.person.sees else f"({HIDDEN})"
+
+    def may(self, role: Role) -> bool:
+        """Return True if the user has at least this role."""
+        return self.person.role >= role

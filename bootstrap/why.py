@@ -1,0 +1,116 @@
+"""The reason a job waits, gathered from the store and the nodes for the CLI and the dashboard."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from callboard.core.errors import CodecError, QueueError
+from callboard.core.kv.events import WaitKind
+from callboard.core.kv.opening_hours import openings
+from callboard.core.kv.turns import job_with_turn
+from callboard.core.kv.waits import read_keys
+from callboard.core.leader.unroutable import shelved
+from callboard.core.lifecycle import LIVE
+from callboard.core.limits.admission import BATCH
+from callboard.core.limits.permits import SUCCESSOR
+from callboard.core.limits.prefetch import key_to_hand_over
+from callboard.core.limits.wait_lists import about_of, key_of_line, serial_key, serial_of_line
+from callboard.core.limits.wait_reason import WaitingJob, told_turn
+from callboard.core.monitoring.family import ChildView, describe_progress
+from callboard.core.monitoring.sleepers import NAMED_MAX, Sleeper
+from callboard.core.monitoring.why import WaitContext, why
+from callboard.core.records import JobState, UnroutableJobs
+from callboard.core.storage.ids import FLOW_NAME, flow_of
+from callboard.core.storage.wait_lists import FOR_GATE
+from callboard.core.workflows.plan import Root
+from callboard.core.workflows.progress import plan_of
+from callboard.reads.backlogs import backlogs_s
+from callboard.reads.family import parent_id, remedy_of, with_progress
+from callboard.reads.histories import read_steps
+from callboard.reads.sleepers import sleeper_of, sleepers_in
+
+if TYPE_CHECKING:
+    from callboard.client import Client
+    from callboard.core.monitoring.minutes import History
+    from callboard.core.monitoring.why import Reason
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord
+
+
+def reason_of(client: Client, row: JobRecord, history: History | None = None) -> Reason:
+    """Explain what a job waits for, if anything. See `backlogs_s` for `history`. Raises StoreUnavailable."""
+    store = client.store
+    (counts,) = store.counts([row.queue])
+    shelves = store.shelves() if row.state is JobState.DELAYED and shelved(row.line) else UnroutableJobs()
+    now_ms = store.store_now_ms()
+    ends_s = backlogs_s(store, [counts], now_ms, history).get(row.queue) if row.state is JobState.READY else None
+    flow = store.flow(flow_of(row.id)) if row.state is JobState.WAITING else None
+    plan = None if flow is None else plan_of(flow)
+    steps_asleep = sleepers_in(store, row.id, plan.steps) if plan is not None and row.name == FLOW_NAME else ()
+    failed_flow = store.job(flow_of(row.id)) if plan is not None and plan.root is Root.FAILED else None
+    around = WaitContext(now_ms, store.fence(), counts, client.living(), shelves,
+                         ends_ms=None if ends_s is None else ends_s * 1000,
+                         plan=plan, line=_line_of(store, row),
+                         hours=openings(store, [row.queue]).get(row.queue), asleep=_asleep(store, row),
+                         steps_asleep=tuple(steps_asleep), parent=parent_id(store, row.id) or "",
+                         follows=_key_ahead_of(store, row), remedy=remedy_of(store, failed_flow or row))
+    reason = why(row, around)
+    if row.state in LIVE and row.state is not JobState.WAITING and (holder := _turn_before(store, row)):  # a follower
+        return reason._replace(code="serial", sentence=told_turn(serial_key(row.gate) or "", holder))
+    if reason.code == "no_leader" and around.sessions:
+        with suppress(QueueError):  # the cluster backend is unavailable: the nodes report that
+            if trouble := client.trouble():
+                return reason._replace(sentence=trouble)
+        return why(row, replace(around, stepped_down=_last_step_down(client)))
+    return reason
+
+
+def _asleep(store: JobStore, row: JobRecord) -> Sleeper | None:
+    """Return what a sleeping job waits for, with its children's progress and its steps' attempts."""
+    if (one := sleeper_of(store, row)) is None:
+        return None
+    if any(each.what is WaitKind.TIME for each in one.waits):
+        with suppress(CodecError):  # without the payload key, a step's pause is shown as a sleep
+            pausing = (did for did in read_steps(store, row.id) if did.attempts and not did.done)
+            one = one._replace(attempts={did.name: did.attempts for did in pausing})
+    children = [ChildView(each.box, each.name, "waiting") for each in one.waits
+                if each.what is WaitKind.JOB][:NAMED_MAX]
+    return one._replace(progress={child.id: describe_progress(child) for child in with_progress(store, children)})
+
+
+def _key_ahead_of(store: JobStore, row: JobRecord) -> str:
+    """Return the key that a prefetched job waits for; empty for any other job."""
+    if row.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
+        return ""
+    return next((key_to_hand_over(one.about) or "" for one in store.holders([row.id]) if one.place == SUCCESSOR), "")
+
+
+def _turn_before(store: JobStore, row: JobRecord) -> str:
+    """Return the id of another job that has the turn of this one's serial key; empty if there is none."""
+    key = serial_key(row.gate)
+    holder = None if key is None else job_with_turn(store, key)
+    return "" if holder is None or holder == row.id else holder
+
+
+def _line_of(store: JobStore, row: JobRecord) -> WaitingJob | None:
+    """Return the job's position in an admission wait list. A workflow's job has none while it waits for its step."""
+    if not row.line.startswith(FOR_GATE):
+        return None
+    first = store.in_line(row.line, BATCH)
+    ahead = next((at for at, one in enumerate(first) if one.id == row.id), len(first))
+    own = about_of(first[ahead].about).keys if ahead < len(first) else ()
+    keys = read_keys(store, filter(None, (key_of_line(row.line), *own)))
+    return WaitingJob(row.line, row.place, list(keys.rows.values()), ahead, own,
+                      _turn_before(store, row) if serial_of_line(row.line) else "")
+
+
+def _last_step_down(client: Client) -> str:
+    """Ask the nodes why a leader last stepped down, such as a store led by another cluster. Only they know."""
+    try:
+        events = client.events(event="elector.stepped_down", last=1)
+        return "".join(f"{event['node']} was elected, and stepped down at {event['time']}: {event['reason']}"
+                       for event in events if "reason" in event)
+    except QueueError:  # no node can be reached
+        return ""

@@ -1,1 +1,0 @@
-"""What a program writes: jobs, their arguments, options and hooks."""

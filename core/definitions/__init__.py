@@ -1,0 +1,1 @@
+"""Job definitions: their arguments, options and hooks."""

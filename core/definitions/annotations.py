@@ -1,0 +1,209 @@
+"""Inspection of the type annotations of a job's parameters and result."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import types
+import typing
+from collections import abc
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.errors import InvalidArgument, Unserialisable
+from callboard.core.text.printable import quoted
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from callboard.core.definitions.calls import Callee
+
+PLAIN: Final[Mapping[str, tuple[type, ...]]] = {
+    "int": (int,), "float": (float, int), "str": (str,), "bool": (bool,), "bytes": (bytes, bytearray, memoryview),
+    "None": (type(None),),
+}
+"""The types that a push checks: each type's name, and the classes accepted for it."""
+KNOWN: Final[Mapping[str, tuple[type, ...]]] = {**PLAIN, "list": (list, tuple), "dict": (dict,)}
+"""All plain data types, including the containers, which are not checked."""
+AS_ANNOTATED: Final = "*"
+"""A wildcard for a type's name in a job's body: the value is decoded as whichever annotated type it fits."""
+LISTS: Final = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
+MAPS: Final = (dict, abc.Mapping, abc.MutableMapping)
+"""The annotations that count as a list, and as a dict."""
+_ANYTHING: Final = (Any, object, inspect.Parameter.empty)
+_SCALARS: Final = (None, *(kinds[0] for kinds in PLAIN.values()), *_ANYTHING)
+
+
+class Annotations:
+    """The annotations of a function or class. They are evaluated lazily, since that may run user code.
+
+    Attributes:
+        alike: A cache of argument names and types that are known to be valid and to need no conversion.
+    """
+
+    def __init__(self, callee: Callee) -> None:
+        """Store the callee without evaluating its annotations."""
+        self.alike: set[tuple[object, ...]] = set()
+        self._callee = callee
+
+    @cached_property
+    def types(self) -> dict[str, Any]:
+        """The annotation of each parameter, omitting those that are missing or can't be evaluated."""
+        found: dict[str, Any] = {}
+        for one in self._callee.signature.parameters.values():
+            try:
+                read = _read(one.annotation, self._names(one.name))
+            except Exception:  # noqa: BLE001, S112 - such as a name imported only for type checkers
+                continue
+            if read in _ANYTHING or isinstance(read, typing.TypeVar):
+                continue
+            if one.kind is one.VAR_POSITIONAL:
+                read = list[read]  # type: ignore[valid-type]  # built at runtime
+            elif one.kind is one.VAR_KEYWORD:
+                read = dict[str, read]  # type: ignore[valid-type]  # as above
+            found[one.name] = read
+        return found
+
+    @cached_property
+    def returned(self) -> Any:
+        """The return annotation, which for a class is that of `handle`. See `returned_by`."""
+        target: Any = self._callee.target
+        return returned_by(getattr(target, "handle", target) if isinstance(target, type) else target)
+
+    @cached_property
+    def kinds(self) -> dict[str, str]:
+        """Each parameter's type names, such as `int|None`, including its default's. For processes without the code."""
+        found: dict[str, str] = {}
+        for name, annotation in self.types.items():
+            default = self._callee.signature.parameters[name].default
+            extra = () if default is inspect.Parameter.empty else (_name(type(default)),)
+            found[name] = "|".join(dict.fromkeys((*(_name(one) for one in members(annotation)), *extra)))
+        return found
+
+    @cached_property
+    def checked(self) -> dict[str, tuple[type, ...]]:
+        """The accepted classes of each plainly typed parameter. Empty under a decorator, which may accept others."""
+        if self._callee.outer is not None:
+            return {}
+        return {name: allowed for name, kind in self.kinds.items() if (allowed := plain_types(kind))}
+
+    def _names(self, parameter: str) -> dict[str, Any]:
+        """Return the namespace in which to evaluate a parameter's annotation."""
+        target: Any = self._callee.target
+        if not isinstance(target, type):
+            target = inspect.unwrap(getattr(target, "func", target))
+            return dict(getattr(target, "__globals__", {}))
+        for base in target.__mro__:
+            if parameter in inspect.get_annotations(base):
+                return {**vars(inspect.getmodule(base)), base.__name__: base}
+        return {}
+
+
+def row_argument(callee: Callee, model: type) -> tuple[str, str] | None:
+    """Return the name and type name of the first parameter that accepts only ORM model instances, or None.
+
+    This bypasses the cached annotations, whose names may not exist yet when a job is defined. Decorated functions are
+    skipped, since a decorator may load the instance from a key.
+    """
+    if callee.outer is not None:
+        return None
+    for name, annotation in Annotations(callee).types.items():
+        kinds = [one for one in members(annotation) if one is not type(None)]
+        if kinds and all(_has_rows(one, model) for one in kinds):
+            return name, label(kinds[0])
+    return None
+
+
+def _has_rows(kind: Any, model: type) -> bool:
+    if parts := typing.get_args(kind):
+        return any(_has_rows(part, model) for part in parts)
+    return isinstance(kind, type) and issubclass(kind, model)
+
+
+def plain_types(kind: str) -> tuple[type, ...]:
+    """Return the classes accepted for these type names, or nothing if one of them is not plain."""
+    names = kind.split("|")
+    return tuple(one for name in names for one in PLAIN[name]) if all(name in PLAIN for name in names) else ()
+
+
+def has_own_type(kind: str) -> bool:
+    """Return True if one of these type names is not plain data."""
+    return any(name not in KNOWN for name in kind.split("|"))
+
+
+def check_plain(job: str, arguments: Mapping[str, Any], checked: Mapping[str, tuple[type, ...]]) -> None:
+    """Check the arguments of plainly typed parameters. Raises InvalidArgument."""
+    for name, allowed in checked.items():
+        if name in arguments and not isinstance(arguments[name], allowed):
+            value = arguments[name]
+            wanted = " or ".join(dict.fromkeys(label for label, one in PLAIN.items() if set(one) <= set(allowed)))
+            known = tuple(one for kinds in KNOWN.values() for one in kinds)
+            kind = InvalidArgument if isinstance(value, known) else Unserialisable  # as for all non-plain data
+            raise kind(f"job {job!r}: {name} must be {wanted}, not {type(value).__name__} ({quoted(value)})",
+                       job=job)
+
+
+def members(annotation: Any) -> Iterator[Any]:
+    """Yield the runtime types that an annotation allows, unwrapping unions, `NewType`, `Annotated` and `Literal`."""
+    while True:
+        if isinstance(annotation, typing.NewType):
+            annotation = annotation.__supertype__
+        elif typing.get_origin(annotation) is typing.Annotated:
+            annotation = annotation.__origin__
+        else:
+            break
+    if typing.get_origin(annotation) in (typing.Union, types.UnionType):
+        for one in typing.get_args(annotation):
+            yield from members(one)
+    elif typing.get_origin(annotation) is typing.Literal:
+        yield from dict.fromkeys(map(type, typing.get_args(annotation)))
+    else:
+        yield annotation
+
+
+def is_non_plain(annotation: Any) -> bool:
+    """Return True if an annotation contains, at any depth, a type that is not plain data."""
+    for member in members(annotation):
+        origin, args = typing.get_origin(member) or member, typing.get_args(member)
+        if origin not in LISTS and origin not in MAPS:
+            if member not in _SCALARS and not isinstance(member, typing.TypeVar):
+                return True
+        elif any(map(is_non_plain, args)) or (origin in MAPS and args and args[0] not in (str, Any)):
+            return True
+    return False
+
+
+def label(member: Any) -> str:
+    """Return the name of a type as a job's body stores it."""
+    return member.__qualname__ if isinstance(member, type) and not typing.get_args(member) else str(member)
+
+
+def _name(member: Any) -> str:
+    """Return the type name by which command-line arguments are parsed. Lists and dicts lose their item types."""
+    if member is type(None) or member is None:
+        return "None"
+    origin = typing.get_origin(member) or member
+    return origin.__name__ if origin in (*(one[0] for one in PLAIN.values()), list, dict) else label(member)
+
+
+def _read(annotation: Any, names: dict[str, Any]) -> Any:
+    if annotation is inspect.Parameter.empty:
+        return annotation
+    holder = types.SimpleNamespace(__annotations__={"it": annotation})
+    return typing.get_type_hints(holder, names, include_extras=True)["it"]
+
+
+def returned_by(function: Any) -> Any:
+    """Return a function's return annotation, or a class itself. Return None if it is unreadable or only plain data."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    if isinstance(function, type):
+        return function
+    plain = inspect.unwrap(function)
+    try:
+        if not hasattr(plain, "__globals__"):  # a callable object
+            plain = inspect.unwrap(type(plain).__call__)
+        found = _read(plain.__annotations__["return"], plain.__globals__)  # parameters' annotations may be unreadable
+        return found if is_non_plain(found) else None
+    except Exception:  # noqa: BLE001 - such as a name imported only for type checkers
+        return None

@@ -1,0 +1,127 @@
+"""Conversion of a call into named arguments at the push, and back into a call on the node.
+
+A decorator may supply or consume arguments, or inspect the positional ones, so a job is called just as it was pushed.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import re
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.definitions.parameters import Parameters, parameters_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping
+
+BY_DECORATOR: Final = -1
+"""A special count of positional arguments: all are named after the parameters of the decorator's wrapper."""
+_STARS: Final = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
+_REFUSED: Final = re.compile(r"(\S+)\(\) (missing|takes|got) .*argument")
+
+
+class Callee(NamedTuple):
+    """A job's function or class, with its signature.
+
+    Attributes:
+        signature: The signature that users see.
+        parameters: The same for fast binding; None if it has variadic or positional-only parameters.
+        outer: The signature of a decorator's wrapper that forwards arbitrary arguments, or None.
+    """
+
+    target: Callable[..., Any]
+    signature: inspect.Signature
+    parameters: Parameters | None
+    outer: inspect.Signature | None = None
+
+    def bind(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> tuple[dict[str, Any], int]:
+        """Return a call's arguments by name and, if it matters, the number of positional ones. Raises TypeError."""
+        if self.parameters is not None and (plain := self.parameters.bind(args, kwargs)) is not None:
+            found = plain
+        elif self.outer is None:
+            found = _named(self.signature.bind(*args, **kwargs))
+        else:
+            self.outer.bind(*args, **kwargs)
+            try:
+                found = _named(self.signature.bind_partial(*args, **kwargs))  # the decorator may supply the rest
+            except TypeError:
+                return _named(self.outer.bind(*args, **kwargs)), BY_DECORATOR  # it may consume the surplus
+        return found, 0 if self.outer is None else len(args)
+
+    def call(self, arguments: dict[str, Any], by_place: int = 0) -> Any:
+        """Call the target with the output of `bind`."""
+        if self.outer is None:
+            if self.parameters is not None:
+                return self.target(**arguments)
+            bound = inspect.BoundArguments(self.signature, arguments)
+            return self.target(*bound.args, **bound.kwargs)
+        signature = self.outer if by_place == BY_DECORATOR else self.signature
+        takes_names = any(one.kind is one.VAR_KEYWORD for one in self.outer.parameters.values())
+        args, kwargs = _spread(signature, arguments, by_place if takes_names and by_place >= 0 else len(arguments))
+        return self.target(*args, **kwargs)
+
+    def refuses(self, arguments: dict[str, Any], error: TypeError) -> bool:
+        """Return True if a call's error means that the arguments don't fit, so that a retry can't help."""
+        if self.outer is not None:
+            found = _REFUSED.match(str(error))
+            return found is not None and found[1] in {getattr(one, "__qualname__", "") for one in _layers(self.target)}
+        if self.parameters is not None:
+            return self.parameters.bind((), arguments) is None
+        try:
+            args, kwargs = _spread(self.signature, arguments, len(arguments))
+            self.signature.bind(*args, **kwargs)
+        except TypeError:
+            return True
+        return False
+
+
+def callee_of(target: Callable[..., Any]) -> Callee:
+    """Inspect a function, a class or any other callable."""
+    signature = inspect.signature(target)
+    outer = None
+    if hasattr(target, "__wrapped__"):
+        try:
+            own = inspect.signature(target, follow_wrapped=False)
+        except (TypeError, ValueError):  # written in C, like the wrapper of functools.cache
+            own = signature
+        if any(one.kind in _STARS for one in own.parameters.values()):
+            outer = own if own != signature else None
+        else:
+            signature = own
+    return Callee(target, signature, parameters_of(signature), outer)
+
+
+def called_by(target: Any) -> tuple[Any, ...]:
+    """Return the function to test for being async or a generator. For a callable object that is its `__call__`."""
+    return (target,) if inspect.isroutine(target) or isinstance(target, functools.partial) else (target.__call__,)
+
+
+def _named(bound: inspect.BoundArguments) -> dict[str, Any]:
+    return {name: list(value) if bound.signature.parameters[name].kind is inspect.Parameter.VAR_POSITIONAL else value
+            for name, value in bound.arguments.items()}
+
+
+def _spread(signature: inspect.Signature, arguments: Mapping[str, Any],
+            by_place: int) -> tuple[list[Any], dict[str, Any]]:
+    """Split named arguments into `args` and `kwargs`, passing up to `by_place` ordinary ones by position."""
+    args: list[Any] = []
+    kwargs = dict(arguments)
+    for one in signature.parameters.values():
+        if one.name not in kwargs:
+            if one.kind not in _STARS:
+                by_place = 0  # later arguments can no longer be positional
+        elif one.kind is one.VAR_POSITIONAL:
+            args += kwargs.pop(one.name)
+        elif one.kind is one.VAR_KEYWORD:
+            kwargs |= kwargs.pop(one.name)
+        elif one.kind is one.POSITIONAL_ONLY or (one.kind is one.POSITIONAL_OR_KEYWORD and len(args) < by_place):
+            args.append(kwargs.pop(one.name))
+    return args, kwargs
+
+
+def _layers(target: Any) -> Iterator[Any]:
+    """Yield a decorated function and each function that it wraps."""
+    while target is not None:
+        yield target
+        target = getattr(target, "__wrapped__", None)

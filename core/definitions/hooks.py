@@ -1,0 +1,218 @@
+"""Hooks that run when a node or worker process starts or stops, and around each job and each push."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass
+from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from callboard.core.errors import Asleep, InvalidArgument, RetryLater, Snooze
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from contextlib import AbstractContextManager
+
+    Hook = TypeVar("Hook", bound=Callable[..., Any])
+
+
+class Hooks:
+    """The app's hooks, each list in the order of registration.
+
+    Attributes:
+        around: Functions that take the job's context and return a context manager, sync or async.
+        around_push: Functions that take a Push and return a context manager.
+    """
+
+    def __init__(self) -> None:
+        """Start without hooks."""
+        self.node_start: list[Callable[[], Any]] = []
+        self.child_start: list[Callable[[], Any]] = []
+        self.child_stop: list[Callable[[], Any]] = []
+        self.around: list[Callable[..., Any]] = []
+        self.around_push: list[Callable[[Push], AbstractContextManager[Any]]] = []
+
+
+@dataclass(slots=True)
+class Push:
+    """A push in progress, as an `around_push` hook receives it.
+
+    Attributes:
+        names: The distinct names of the jobs.
+        queue: The name of their queue.
+        count: The number of jobs.
+        headers: The push's headers. A hook may add to them before its `yield`.
+        ids: The jobs' ids, in order. Empty until the jobs are written.
+    """
+
+    names: tuple[str, ...]
+    queue: str
+    count: int
+    headers: dict[str, str]
+    ids: tuple[str, ...] = ()
+
+
+hooks: Final = Hooks()
+"""The hooks of this process, which has only one app."""
+
+
+def on_node_start(function: Hook) -> Hook:
+    """Register a function to call once when a node starts, after the app's import and before any worker process.
+
+    Worker processes are forked from the process that runs it, so they share the data that it loads. Connections that it
+    opens are closed before the fork. If it raises, the node reports the error and does not start.
+
+    Args:
+        function: A function without parameters.
+
+    Returns:
+        The function, unchanged.
+
+    Raises:
+        InvalidArgument: `function` is not callable.
+
+    Example:
+        >>> prices = {}
+        >>> @callboard.on_node_start
+        ... def load_prices() -> None:
+        ...     prices.update(basic=5, premium=20)
+    """
+    hooks.node_start.append(_checked(function, "on_node_start"))
+    return function
+
+
+def on_child_start(function: Hook) -> Hook:
+    """Register a function to call in each worker process before its first job. Open connections and pools here.
+
+    An async function runs in the event loop of the process's async jobs. A process with several threads has a loop for
+    each, and the hook uses none of those. If it raises, the process exits and another is tried after a delay. Jobs wait
+    meanwhile, and the event `child.hook_failed` gives the reason.
+
+    Args:
+        function: A function without parameters, sync or async.
+
+    Returns:
+        The function, unchanged.
+
+    Raises:
+        InvalidArgument: `function` is not callable.
+
+    Example:
+        >>> import sqlite3
+        >>> connections = {}
+        >>> @callboard.on_child_start
+        ... def open_database() -> None:
+        ...     connections["shop"] = sqlite3.connect("shop.db")
+    """
+    hooks.child_start.append(_checked(function, "on_child_start"))
+    return function
+
+
+def on_child_stop(function: Hook) -> Hook:
+    """Register a function to call in each worker process after its last job. Flush and close resources here.
+
+    It does not run in a process that is killed. If it raises, the event `child.hook_failed` reports that, and the
+    shutdown continues.
+
+    Args:
+        function: A function without parameters.
+
+    Returns:
+        The function, unchanged.
+
+    Raises:
+        InvalidArgument: `function` is not callable.
+
+    Example:
+        >>> import logging
+        >>> @callboard.on_child_stop
+        ... def flush_logs() -> None:
+        ...     logging.shutdown()
+    """
+    hooks.child_stop.append(_checked(function, "on_child_stop"))
+    return function
+
+
+def around_job(function: Hook) -> Hook:
+    """Register middleware that wraps each execution of a job.
+
+    The job's exception is raised at the `yield`. An exception from the hook counts as the job's own.
+
+    Args:
+        function: A function that takes the `JobContext`, and either yields once to run the job or returns a context
+            manager. The generator or context manager may be async.
+
+    Returns:
+        The function, unchanged.
+
+    Raises:
+        InvalidArgument: `function` is not callable.
+
+    Example:
+        >>> @callboard.around_job
+        ... def announce(job: callboard.JobContext):
+        ...     print("starting", job.name)
+        ...     yield
+        >>> job_id = queue.push(square.bind(3))
+        >>> _ = callboard.testing.drain(queue)
+        starting square
+    """
+    checked = _checked(function, "around_job")
+    if isgeneratorfunction(checked):
+        hooks.around.append(contextmanager(checked))
+    elif isasyncgenfunction(checked):
+        hooks.around.append(asynccontextmanager(checked))
+    else:
+        hooks.around.append(checked)
+    return function
+
+
+def around_push(function: Hook) -> Hook:
+    """Register middleware that wraps each push of this program, for example to add headers or to measure it.
+
+    The push's exception is raised at the `yield`. An exception from the hook before that stops the push. Pushes by cron
+    entries and admin commands are not wrapped.
+
+    Args:
+        function: A synchronous function that takes a `Push`, and either yields once to write the jobs or returns a
+            context manager.
+
+    Returns:
+        The function, unchanged.
+
+    Raises:
+        InvalidArgument: `function` is not callable, or is async.
+
+    Example:
+        >>> @callboard.around_push
+        ... def add_origin(push: callboard.Push):
+        ...     push.headers["origin"] = "shop"
+        ...     yield
+        ...     print("pushed", *push.ids)
+        >>> job_id = queue.push(send_receipt.bind(17), id="receipt:17")
+        pushed receipt:17
+    """
+    checked = _checked(function, "around_push")
+    if isasyncgenfunction(checked) or iscoroutinefunction(checked):
+        raise InvalidArgument("@around_push takes a plain function, also where pushes are awaited")
+    hooks.around_push.append(contextmanager(checked) if isgeneratorfunction(checked) else checked)
+    return function
+
+
+def name_of_hook(function: Callable[..., Any]) -> str:
+    """Return a hook's qualified name, such as `shop.jobs.open_pool`."""
+    return f"{getattr(function, '__module__', '?')}.{getattr(function, '__qualname__', type(function).__name__)}"
+
+
+def _checked(function: Hook, decorator: str) -> Hook:
+    if not callable(function):
+        raise InvalidArgument(f"@{decorator} takes a function, and has no settings: write it without parentheses, "
+                              f"above the function; it was given {function!r}"[:300])
+    return function
+
+
+def failures_in(error: BaseException) -> list[BaseException]:
+    """Return the errors that a hook should report: all but snoozes, requested retries and sleeps, also in groups."""
+    if isinstance(error, BaseExceptionGroup):
+        return [failure for part in error.exceptions for failure in failures_in(part)]
+    return [] if isinstance(error, Snooze | RetryLater | Asleep) else [error]

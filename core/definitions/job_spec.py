@@ -1,0 +1,75 @@
+"""The description of a job that a node publishes, so that others can push it without running its code."""
+
+from __future__ import annotations
+
+from dataclasses import field
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.definitions.options import JobOptions
+from callboard.core.records import UniqueUntil
+from callboard.core.records.values import record
+
+
+class CronEntry(NamedTuple):
+    """One periodic schedule of a job."""
+
+    name: str
+    cron: str
+    timezone: str
+    missed: str
+    window_s: float
+
+
+@record
+class JobSpec:
+    """A job as its node defines it.
+
+    Attributes:
+        fields: The argument names, in order. `required` lists those without a default.
+        options: The options from its class or decorator.
+        open_ended: It accepts further keyword arguments.
+        doc: The first line of its docstring.
+        cron: Its periodic schedules.
+        types: Each argument's type names, such as `int|None`.
+        meets: The needs that its function meets besides its field names; see `argument_fit.py`.
+        key_defaults: The text that key patterns use for omitted arguments; see `argument_keys.py`.
+        positional: For a Celery or Django task, the names of the parameters that receive its `args`.
+    """
+
+    name: str
+    fields: tuple[str, ...] = ()
+    required: tuple[str, ...] = ()
+    options: JobOptions = JobOptions()
+    has_failed_hook: bool = False
+    open_ended: bool = False
+    doc: str = ""
+    cron: tuple[CronEntry, ...] = ()
+    types: dict[str, str] = field(default_factory=dict[str, str])
+    meets: tuple[str, ...] = ()
+    key_defaults: dict[str, str] = field(default_factory=dict[str, str])
+    positional: tuple[str, ...] = ()
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            """Provide `spec.max_attempts` and the like for programs that predate `options`."""
+            if name in _FLAT:
+                return _flat(self.options)[name]
+            raise AttributeError(f"a JobSpec has no {name!r}")
+
+
+def _flat(options: JobOptions) -> dict[str, object]:
+    """Return the options that a spec also has as attributes, with their defaults."""
+    unique = options.unique
+    return {
+        "queue": options.queue or "default", "max_attempts": options.max_attempts, "timeout_s": options.timeout_s,
+        "backoff": options.backoff, "priority": options.priority or 0, "delay_s": options.delay_s or 0.0,
+        "at_most_once": bool(options.at_most_once), "expires_s": options.expires_s,
+        "result_ttl_s": options.result_ttl_s, "tags": options.tags or (),
+        "unique": None if unique is None else unique.key,
+        "unique_until": int(UniqueUntil.DONE if unique is None else unique.holds),
+        "unique_period_s": None if unique is None else unique.period_s,
+    }
+
+
+_FLAT: Final = frozenset(_flat(JobOptions()))

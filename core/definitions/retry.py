@@ -1,0 +1,38 @@
+"""The delay before a retry."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.checks import DELAY_MAX_S
+
+if TYPE_CHECKING:
+    from callboard.core.records import Backoff
+
+_GROWTH_MAX: Final = 700.0
+"""About the logarithm of the largest float. Only a tiny base can grow this much without reaching the cap."""
+
+
+def backoff(policy: Backoff, attempt: int, draw: float) -> float:
+    """Return the delay in seconds after a failed attempt.
+
+    `Backoff(60)` is always 60 s; `Backoff(1, factor=2)` is `2 ** (attempt - 1)` seconds.
+
+    Args:
+        policy: The base, factor, cap and jitter.
+        attempt: The number of the failed attempt, starting at 1.
+        draw: A random number in [0, 1). With jitter j, the delay is scaled by a factor between 1 - j and 1.
+
+    Returns:
+        0 to policy.cap_s, and never more than ten years.
+    """
+    cap_s = min(policy.cap_s, DELAY_MAX_S)
+    if policy.base_s <= 0 or cap_s <= 0:
+        return 0.0
+    # Compare logarithms, since factor ** attempt overflows after a few hundred attempts.
+    steps, factor = max(attempt - 1, 0), max(policy.factor, 1.0)
+    growth = steps * math.log(factor)
+    capped = growth > _GROWTH_MAX or math.log(policy.base_s) + growth >= math.log(cap_s)
+    delay_s = cap_s if capped else min(policy.base_s * factor**steps, cap_s)
+    return delay_s * (1.0 - policy.jitter * draw)

@@ -1,0 +1,1 @@
+"""A node's decisions about the jobs that it runs."""

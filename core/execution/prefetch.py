@@ -1,0 +1,175 @@
+"""Prefetch sizing, from the measured duration of each job type.
+
+A worker process buffers about 20 ms of work. A pool buffers at least that, and enough to cover the time that the store
+takes to send the next job. Otherwise a slot would idle after each job.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+T = TypeVar("T")
+
+AHEAD_MAX_S: Final = 0.020
+"""The most expected work, in seconds, behind which another job may queue in a child."""
+SUPPLY_MAX_S: Final = 1.0
+"""The most work that a pool prefetches, in seconds. A more urgent job has to wait behind it."""
+HELD_MAX: Final = 2_000
+"""The maximum number of jobs in one child, running or waiting."""
+PREFETCH_MAX: Final = 2_000
+"""The maximum number of jobs waiting in a pool's children. A node's death would needlessly charge each a loss."""
+OVERHEAD_S: Final = 0.000_010
+"""The minimum cost of a job, in seconds. It bounds the number of prefetched no-op jobs."""
+TAKE_MAX_BYTES: Final = 8 << 20
+"""The maximum size of the arguments that one store operation assigns, and that a pool prefetches."""
+NAMES_MAX: Final = 4_000
+"""The maximum number of job types with their own average: as many as an app may register."""
+
+_RISE: Final = 0.5  # the average follows a slowdown at once
+_FALL: Final = 0.1  # and a speedup only after tens of executions
+_KEPT: Final = 0.98  # the supply's decay per arrival: it halves within 35
+
+
+@dataclass(slots=True)
+class Average:
+    """A moving average that rises fast and falls slowly: of seconds, or of bytes."""
+
+    value: float
+
+    def add(self, mean: float, count: int) -> None:
+        """Record `count` values with this mean."""
+        share = _RISE if mean > self.value else _FALL
+        weight = 1.0 - (1.0 - share) ** min(count, 100)
+        self.value += weight * (mean - self.value)
+
+
+class Handful:
+    """The byte budget of one store operation. The job that exceeds it is included, so a large job gets through.
+
+    Attributes:
+        left_bytes: The remaining budget, which is exhausted at 0 or less.
+    """
+
+    __slots__ = ("left_bytes",)
+
+    def __init__(self) -> None:
+        """Start with the full budget."""
+        self.left_bytes = TAKE_MAX_BYTES
+
+    def first(self, rows: Iterable[T], size: Callable[[T], int]) -> list[T]:
+        """Return the leading rows that the budget allows, without reading any further."""
+        found: list[T] = []
+        if self.left_bytes <= 0:
+            return found
+        for row in rows:
+            found.append(row)
+            self.left_bytes -= size(row)
+            if self.left_bytes <= 0:
+                break
+        return found
+
+
+class Expectations:
+    """The expected durations of a pool's jobs, by name and overall."""
+
+    def __init__(self) -> None:
+        """Start without measurements. Nothing queues behind a job of an unknown name."""
+        self._by_name: dict[str, Average] = {}
+        self._mix: Average | None = None
+        self._body_bytes = Average(0.0)
+
+    def weigh(self, count: int, body_bytes: int) -> None:
+        """Record the arrival of `count` jobs with this total size of arguments."""
+        if count:
+            self._body_bytes.add(body_bytes / count, count)
+
+    def add(self, name: str, count: int, total_s: float) -> None:
+        """Record that `count` executions of a job type took `total_s` seconds in all."""
+        if count < 1 or not 0.0 <= total_s < float("inf"):
+            return
+        mean_s = max(total_s / count, OVERHEAD_S)
+        average = self._by_name.get(name)
+        if average is not None:
+            average.add(mean_s, count)
+        elif len(self._by_name) < NAMES_MAX:
+            self._by_name[name] = Average(mean_s)
+        if self._mix is None:
+            self._mix = Average(mean_s)
+        else:
+            self._mix.add(mean_s, count)
+
+    def of(self, name: str) -> float | None:
+        """Return a job type's expected duration in seconds, or None if it is unknown."""
+        average = self._by_name.get(name)
+        return None if average is None else average.value
+
+    def pause_s(self, slots: int) -> float | None:
+        """Return the expected seconds between completions with this many busy slots, or None if unknown."""
+        return None if self._mix is None or slots < 1 else self._mix.value / slots
+
+    def room(self, children: int, slots: int, ahead_s: float = AHEAD_MAX_S) -> int:
+        """Return the number of jobs to prefetch: `ahead_s` of work for each slot, by recent durations.
+
+        Large arguments lower it, since they wait in the node's memory.
+        """
+        if self._mix is None or children < 1:
+            return 0
+        lanes = max(slots, children)
+        fit = int(TAKE_MAX_BYTES / max(self._body_bytes.value, 1.0))
+        return min(int(ahead_s / self._mix.value * lanes), children * HELD_MAX, PREFETCH_MAX, fit)
+
+
+class Supply:
+    """A controller for the work that a pool prefetches, so that its slots need not wait for the store.
+
+    Idle slot time between two arrivals is added, but only while the store delivers all that was requested: otherwise it
+    had no more. The amount decays slowly, so it settles where slots hardly ever wait.
+
+    Attributes:
+        ahead_s: Seconds of work for each slot.
+    """
+
+    def __init__(self) -> None:
+        """Start at the minimum."""
+        self.ahead_s = AHEAD_MAX_S
+        self._idle_s = 0.0
+        self._free = 0.0
+        self._seen_s = 0.0
+        self._wanting = False
+        self._ended: int | None = None
+
+    def see(self, busy: int, slots: int, now_s: float) -> None:
+        """Record that the pool now has `busy` jobs, running or waiting."""
+        self._idle_s += self._free * (now_s - self._seen_s)
+        self._free = max(0.0, 1.0 - busy / slots) if slots > 0 else 0.0
+        self._seen_s = now_s
+
+    def arrived(self, *, full: bool) -> None:
+        """Record an arrival of jobs, after a call of `see`. `full` means that the pool got all that it requested."""
+        if full and self._wanting:
+            self.ahead_s = min(max(self.ahead_s * _KEPT + self._idle_s, AHEAD_MAX_S), SUPPLY_MAX_S)
+        self._wanting = full
+        self._idle_s = 0.0
+
+    def stuck(self, ended: int, busy: int, slots: int, most: int) -> bool:
+        """Return True, and stop prefetching, if jobs wait too long in this pool. Other nodes may have free slots.
+
+        That is so if no job has ended since the last call, or if the pool holds more than twice what it would now
+        request, because they arrived while its jobs were faster.
+
+        Args:
+            ended: The number of jobs that have ended so far.
+            busy: The number of jobs in the pool, running or waiting.
+            slots: The number of slots.
+            most: The pool's capacity with SUPPLY_MAX_S of prefetched work, by recent durations.
+        """
+        waiting = busy > slots
+        stuck = waiting and (ended == self._ended or busy > 2 * most)
+        self._ended = ended if waiting else None
+        if stuck:
+            self.ahead_s = 0.0
+        return stuck

@@ -1,0 +1,79 @@
+"""The records that an executor sends to its Worker: ends of executions, and events of worker processes."""
+
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+from callboard.core.records import ErrorRecord, Token
+
+SLOTS_MAX: Final = 1_000
+"""The maximum number of slots in one pool."""
+
+
+class EndKind(IntEnum):
+    """The way an execution ended, as the executor saw it. `outcome.py` turns it into an Outcome."""
+
+    COMPLETED = 0
+    RAISED = 1
+    TIMED_OUT = 2  # it overran: TimeLimitExceeded was raised in it, or its process was killed
+    CHILD_DIED = 3  # its process died while running no other job, so it is at fault
+    NEIGHBOUR_DIED = 4  # its process died while running several jobs; the culprit is unknown
+    NOT_STARTED = 5  # it never started: its child was stopped, or the lease had passed
+    CANCELLED = 6
+    INTERRUPTED = 7  # killed by a stop of its node: at the deadline, or by a signal to all processes
+    UNKNOWN_JOB = 8  # the app of this node does not define it
+    DISPLACED = 9  # its process was killed because of another job, so it is not at fault
+    ASLEEP = 10  # it sleeps, or waits for an event or another job
+
+
+class RunEnd(NamedTuple):
+    """The end of one execution.
+
+    Attributes:
+        error: The error, for RAISED, TIMED_OUT, CHILD_DIED, NEIGHBOUR_DIED and UNKNOWN_JOB.
+        permanent: For RAISED, a retry can't help.
+        retry_after_s: For RAISED and TIMED_OUT, the delay from RetryLater or the job's `retry_after` method.
+        snooze_s: For RAISED, the delay of a Snooze, which charges nothing. For ASLEEP, the longest time to sleep.
+        duration_s: The run time.
+        result: For COMPLETED, the return value as `result.py` encodes it; None if it is None or is not stored. For
+            RAISED with arguments that don't fit this node's function, the mark of their need
+            (`core/definitions/signature_compat.py`).
+    """
+
+    token: Token
+    kind: EndKind
+    error: ErrorRecord | None = None
+    permanent: bool = False
+    retry_after_s: float | None = None
+    snooze_s: float | None = None
+    duration_s: float = 0.0
+    result: bytes | None = None
+
+
+class RunningJob(NamedTuple):
+    """A job that is running in a worker process.
+
+    Attributes:
+        begun: Its code has been called. Before that, the child decodes its arguments.
+    """
+
+    token: Token
+    job_id: str
+    name: str
+    child_pid: int
+    started_boot_s: float
+    begun: bool = True
+
+
+class ChildEvent(NamedTuple):
+    """A report from or about a worker process, which is logged as an event.
+
+    Attributes:
+        event: A name from the catalogue, such as `job.output`, `job.progress`, `child.started` or `child.killed`.
+        token: The job that it belongs to, if that is certain.
+        fields: Plain data of limited size.
+    """
+
+    event: str
+    pid: int
+    token: Token | None
+    fields: dict[str, str | int | float | bool | None]

@@ -1,0 +1,205 @@
+"""Key-value entries, and the queries and changes on them. Stores do not interpret any kind of entry."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from callboard.core.lifecycle import Event
+    from callboard.core.records import JobChange, JobState, NewJob, Token
+
+ABSENT: Final = 0
+"""The version of an entry that does not exist."""
+NUMBER_MAX: Final = (1 << 53) - 1
+"""The largest magnitude of versions and positions: Lua's integers are exact up to here."""
+KIND_MAX: Final = 32
+LINE_MAX: Final = 320
+ID_MAX: Final = 400
+"""Maximum lengths in characters, which together fit one MariaDB index. LINE_MAX also covers jobs' wait lists."""
+
+
+class KvEntry(NamedTuple):
+    """A key-value entry, identified by kind and id. It has a position (`place`) in one list (`line`) of its kind.
+
+    Attributes:
+        version: A value that changes with each write and never repeats, even after a deletion. Versions are unordered.
+    """
+
+    id: str
+    version: int
+    line: str
+    place: int
+    data: bytes
+
+
+# Reading --------------------------------------------------------------------------------------------------------------
+
+
+class ByIds(NamedTuple):
+    """A query for entries by id. It returns each existing one once, in any order."""
+
+    kind: str
+    ids: Sequence[str]
+
+
+class InList(NamedTuple):
+    """A query for the first entries of a list, by position and then by id.
+
+    Attributes:
+        first: The lowest position to include.
+        last: The highest position to include. None means the store's time, which selects the entries that are due.
+    """
+
+    kind: str
+    line: str = ""
+    limit: int = 1 << 30
+    first: int = -NUMBER_MAX
+    last: int | None = NUMBER_MAX
+
+
+Ask = ByIds | InList
+
+
+class Found(NamedTuple):
+    """The result of one read.
+
+    Attributes:
+        now_ms: The store's time.
+        notes: The entries for each query.
+        news: The head of the change feed, oldest first, without the results of workflows' jobs: see `AckChanges`.
+        lengths: The length of each non-empty list.
+    """
+
+    now_ms: int
+    notes: tuple[tuple[KvEntry, ...], ...]
+    news: tuple[JobChange, ...]
+    lengths: Mapping[str, int]
+
+
+# Writing --------------------------------------------------------------------------------------------------------------
+
+
+class Expect(NamedTuple):
+    """A condition that an entry has this version or, with ABSENT, does not exist.
+
+    Attributes:
+        unexpired: Also require that its position is a time that the store's clock has not reached.
+    """
+
+    kind: str
+    id: str
+    version: int
+    unexpired: bool = False
+
+
+class AckChanges(NamedTuple):
+    """A reference to the data of a change feed item that the change acknowledges. It saves sending the data back."""
+
+    n: int
+
+
+class Put(NamedTuple):
+    """A write of an entry.
+
+    Attributes:
+        data: The new data. None keeps the data, and only moves an existing entry.
+        from_now: `place` is an offset in milliseconds from the store's time.
+    """
+
+    kind: str
+    id: str
+    data: bytes | AckChanges | None
+    line: str = ""
+    place: int = 0
+    from_now: bool = False
+
+
+class Drop(NamedTuple):
+    """A deletion of an entry, if it exists."""
+
+    kind: str
+    id: str
+
+
+class Sweep(NamedTuple):
+    """A deletion of a list's entries up to a position. It precedes the transaction's other writes.
+
+    Attributes:
+        prefix: Apply it to all lists whose names start with `line`.
+    """
+
+    kind: str
+    line: str = ""
+    last: int = NUMBER_MAX
+    prefix: bool = False
+
+
+class Move(NamedTuple):
+    """A lifecycle event for a job that is not running. It has no effect if the lifecycle has no such transition.
+
+    Attributes:
+        error: An encoded ErrorRecord, for events that set one.
+        needed: Skip the whole change if this move would have no effect.
+        stops: If the job is running, ask its node to stop it.
+        leaves: For LET_IN and STAND_BACK of a waiting job, the wait list that it must be in.
+        line: The target list of STAND_BACK.
+        place: The target position of STAND_BACK. For LET_IN, the past time from which the job counts as due.
+    """
+
+    job_id: str
+    event: Event
+    delay_s: float = 0.0
+    error: bytes | None = None
+    needed: bool = False
+    stops: bool = False
+    leaves: str = ""
+    line: str = ""
+    place: int = 0
+
+
+class Change(NamedTuple):
+    """An atomic change, which is applied only if all its conditions hold.
+
+    Attributes:
+        writes: Writes and deletions, in any order.
+        expects: Conditions on entries.
+        hears: The numbers of change feed items to acknowledge and remove. It is a condition that all exist.
+        moves: Lifecycle events for jobs.
+        tells: Items to append to the change feed, as (id, state, data).
+        jobs: Jobs to enqueue, as by `push`.
+        fresh: Raise Conflict if the store already knows one of `jobs`.
+        run: A condition that this job is running with this token. It allows writing entries that the job owns.
+        unless_news_of: A condition that the change feed has no items for this workflow besides `hears`.
+        owner: A condition that this job exists, in any state. It allows writing entries that the job owns.
+        rings: Topics to notify; see `JobStore.listen`.
+    """
+
+    writes: Sequence[Put | Drop | Sweep] = ()
+    expects: Sequence[Expect] = ()
+    hears: Sequence[int] = ()
+    moves: Sequence[Move] = ()
+    tells: Sequence[tuple[str, JobState, bytes | None]] = ()
+    jobs: Sequence[NewJob] = ()
+    fresh: bool = False
+    run: tuple[str, Token] | None = None
+    unless_news_of: str = ""
+    rings: Sequence[str] = ()
+    owner: str = ""
+
+
+class WriteResult(NamedTuple):
+    """The result of one write transaction.
+
+    Attributes:
+        done: For each change, True if it was applied.
+        version: The new version of every entry that it wrote.
+        now_ms: The store's time.
+        ready: The number of jobs that its moves made ready.
+    """
+
+    done: tuple[bool, ...]
+    version: int
+    now_ms: int
+    ready: int = 0

@@ -1,0 +1,1 @@
+"""The leader's decisions: job assignment and session expiry."""

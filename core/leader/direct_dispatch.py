@@ -1,0 +1,65 @@
+"""Direct dispatch: rules that an idle leader stores so that a push can assign a single job itself.
+
+The store writes that job as running, with a token of the rule's epoch, and notifies its node in the same operation.
+That saves a disk sync and the leader's round. A rule holds only while its leader waits, so anything that notifies the
+leader ends it. The store checks the other conditions at each push, as for any plan: `core/ports/store.py` lists them.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.leader.eager_assign import head_start
+from callboard.core.leader.failure_detector import SUSPECT_SHARE
+from callboard.core.records import DirectDispatch, UniqueUntil
+from callboard.core.storage.ids import is_member, split_id
+from callboard.core.storage.placement import ready_at_once
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Sequence
+
+    from callboard.core.records import NewJob, SessionId, Survey
+
+GIVEN: Final = "given-"
+"""Prefix of the notification topics for directly dispatched jobs."""
+BODY_MAX_BYTES: Final = 4_096
+"""Maximum body size, as the job travels in the notification. Larger ones take the usual path, which counts bytes."""
+QUEUES_MAX: Final = 1_000
+"""Maximum queues for direct dispatch, because the leader rewrites all rules whenever it starts to wait."""
+
+
+def direct_dispatches(survey: Survey, own: SessionId | None, but: Collection[str] = ()) -> tuple[DirectDispatch, ...]:
+    """Return an idle leader's dispatch rules: for each queue, the slots that `head_start` would fill first.
+
+    Args:
+        survey: The last survey, restricted to sessions that may receive jobs.
+        own: The session of the leader's node.
+        but: Queues to exclude, because a rule would outlast their opening hours.
+    """
+    pools = {(view.session, pool.report.name): pool for view in survey.sessions for pool in view.pools}
+    orders: list[DirectDispatch] = []
+    for first in head_start(survey, own, QUEUES_MAX, but).assignments:
+        pool = pools[first.session, first.pool]
+        most = min(pool.report.slots, pool.held + first.jobs)
+        orders.append(DirectDispatch(first.session, first.pool, first.queue, most))
+    return tuple(orders)
+
+
+def may_be_given(jobs: Sequence[NewJob]) -> bool:
+    """Return whether a push may be dispatched directly: one ready job that frees no unique key when it starts."""
+    if len(jobs) != 1:
+        return False
+    job = jobs[0]
+    frees = job.unique is not None and job.unique_until is UniqueUntil.STARTED
+    alone = not is_member(job.id) and split_id(job.id) is None  # so it never shares an assigned range
+    return not frees and alone and ready_at_once(job) and len(job.body) <= BODY_MAX_BYTES
+
+
+def given_topic(session: SessionId, pool: str) -> str:
+    """Return the notification topic for jobs dispatched directly to a pool."""
+    return f"{GIVEN}{session}-{pool}"
+
+
+def beats(silent_ms: int, ttl_ms: float) -> bool:
+    """Return whether a node's last heartbeat is recent enough for direct dispatch, which no leader monitors."""
+    return 0 <= silent_ms < SUSPECT_SHARE * ttl_ms

@@ -1,0 +1,53 @@
+"""The admin command that retries a job at once, skipping the rest of its backoff."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from callboard.core.errors import Conflict, NotFound
+from callboard.core.execution.steps import told_compensated
+from callboard.core.kv.admission import HOLDS
+from callboard.core.kv.sagas import undone_by
+from callboard.core.kv.values import ABSENT, Change, Expect, Move
+from callboard.core.lifecycle import Event
+from callboard.core.limits.wait_lists import Joined
+from callboard.core.records import JobState
+from callboard.core.storage.change_feed import GATE
+from callboard.core.storage.wait_lists import GATE_LATER
+
+if TYPE_CHECKING:
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord, Token
+
+
+def waits_to_retry(job: JobRecord) -> bool:
+    """Return whether the job's last attempt failed and it only waits for its backoff to end."""
+    if not job.history or (job.history[-1].end, job.history[-1].token) != (Event.RETRY.value, job.token):
+        return False
+    return job.state is JobState.DELAYED or (job.state is JobState.WAITING and job.line == GATE_LATER)
+
+
+def retry(store: JobStore, job_id: str, token: Token | None) -> None:
+    """Retry a failed job like `JobStore.retry_failed`, or end the backoff that follows the run with this token.
+
+    Ending a backoff costs no attempt, and the job's limits still apply.
+    """
+    if undone_by(store, [job_id]):
+        raise Conflict(told_compensated(job_id), job=job_id)
+    try:
+        store.retry_failed(job_id, token)
+    except NotFound:
+        job = None if token is None else store.job(job_id)
+        if job is None or job.token != token or not waits_to_retry(job):
+            raise
+        if not store.note([_due_now(job, store.store_now_ms())], durable=True).done[0]:
+            raise Conflict(f"job {job_id} is changing state right now: check it, and try again if it still waits",
+                           job=job_id) from None
+
+
+def _due_now(job: JobRecord, now_ms: int) -> Change:
+    if job.state is JobState.WAITING:  # it has keys or a tenant, so it queues for admission from now
+        move = Move(job.id, Event.STAND_BACK, needed=True, leaves=GATE_LATER, line=GATE_LATER, place=now_ms)
+        return Change(moves=[move], tells=[(GATE, job.state, Joined(1, now_ms, GATE_LATER).pack())])
+    # While it holds keys, the leader has yet to process its backoff, and would delay it again.
+    return Change(expects=[Expect(HOLDS, job.id, ABSENT)], moves=[Move(job.id, Event.WAKE, needed=True)])

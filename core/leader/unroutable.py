@@ -1,0 +1,167 @@
+"""Unroutable jobs: jobs that their assigned node could not run, and that wait for one that can.
+
+A job whose name the node's app does not define is released, without using an attempt, to a wait list for its queue and
+name. There it is a delayed job without a due time, so counts, cancelling, expiry and purging work as usual, and ready
+jobs cost nothing extra. The leader assigns it only to sessions that registered the name's digest. Rolling deploys
+therefore use up no attempts, and jobs don't bounce between nodes.
+
+A wait list's name may also carry a mark that a session must have registered: the fingerprint of a payload key that the
+node lacked (`core/storage/key_fingerprints.py`), or a signature requirement ("need") that its function did not meet
+(`core/definitions/signature_compat.py`).
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from hashlib import sha256
+from typing import TYPE_CHECKING, Final, Literal
+
+from callboard.core.definitions.signature_compat import is_need, of_job
+from callboard.core.leader.waterfill import fill
+from callboard.core.records import Plan, RerouteAssignment
+from callboard.core.storage.key_fingerprints import UNSEALED, is_mark
+from callboard.core.storage.wait_lists import SHELF
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+    from callboard.core.records import SessionId, SessionView, UnroutableGroup, UnroutableJobs
+
+KNOWN_MAX: Final = 4_000
+"""Maximum job names that a session registers. Unroutable jobs of further names wait for a node with fewer."""
+SHELVES_MAX: Final = 100
+"""Maximum groups of unroutable jobs per read."""
+SHELF_COUNT_MAX: Final = 1_000
+"""Cap on the count of a group's jobs."""
+Missing = Literal["unknown_job", "unfit", "no_key", "not_sealed"]
+"""The reason why no node takes a group: undefined job, unfit arguments, missing key, or encryption required."""
+_DIGEST_BYTES: Final = 5
+DIGEST_CHARS: Final = 2 * _DIGEST_BYTES
+"""Length of a name's digest."""
+
+
+def unroutable_list(queue: str, name: str, mark: str = "") -> str:
+    """Return the unroutable wait list for a queue, a job name and, optionally, a required mark."""
+    return f"{SHELF}{queue} {digest(name)} {mark}".rstrip()
+
+
+def shelved(line: str) -> bool:
+    """Return whether a wait list holds unroutable jobs."""
+    return line.startswith(SHELF)
+
+
+@lru_cache(maxsize=4096)
+def digest(name: str) -> str:
+    """Return the digest under which a session registers a job name."""
+    return sha256(name.encode()).digest()[:_DIGEST_BYTES].hex()
+
+
+def pack_known(names: Iterable[str]) -> str:
+    """Encode a node's job names for its session row, as concatenated digests. Marks are kept unchanged."""
+    ordered = sorted(names, key=lambda name: (_rank(name), name))
+    return "".join(sorted({name if is_mark(name) else digest(name) for name in ordered[:KNOWN_MAX]}))
+
+
+def _rank(name: str) -> int:
+    """Rank keys first, as nothing decrypts without them, and needs last, as only deploys use them."""
+    return 2 if is_need(name) else int(not is_mark(name))
+
+
+@lru_cache(maxsize=256)
+def unpack_known(text: str | None) -> frozenset[str]:
+    """Decode a session's digests. Missing or malformed text gives an empty set."""
+    if not text or len(text) % DIGEST_CHARS or len(text) > KNOWN_MAX * DIGEST_CHARS:
+        return frozenset()
+    return frozenset(text[at : at + DIGEST_CHARS] for at in range(0, len(text), DIGEST_CHARS))
+
+
+@lru_cache(maxsize=1024)
+def _marks(known: frozenset[str], name: str) -> tuple[str, ...]:
+    """Return the registered marks that jobs of this name can wait for."""
+    return (*(one for one in known if is_mark(one) and not is_need(one)), *of_job(known, name))
+
+
+def knows(shelves: UnroutableJobs, session: SessionId, name: str) -> bool:
+    """Return whether the session's node defines jobs of this name."""
+    return digest(name) in shelves.known.get(session, frozenset())
+
+
+def takes(shelves: UnroutableJobs, session: SessionId, shelf: UnroutableGroup) -> bool:
+    """Return whether the session's node can run a group: it defines the job, has its key and takes its arguments."""
+    queue, name, line, *_ = shelf
+    return knows(shelves, session, name) and (line == unroutable_list(queue, name) or any(
+        line == unroutable_list(queue, name, mark) for mark in _marks(shelves.known[session], name)))
+
+
+def missing(shelves: UnroutableJobs, serving: Iterable[SessionView], shelf: UnroutableGroup) -> Missing:
+    """Return the reason why none of these sessions takes the group."""
+    if shelf.line == unroutable_list(shelf.queue, shelf.name) or not any(
+            knows(shelves, view.session, shelf.name) for view in serving):
+        return "unknown_job"
+    if shelf.need:
+        return "unfit"
+    return "not_sealed" if shelf.line == unroutable_list(shelf.queue, shelf.name, UNSEALED) else "no_key"
+
+
+def unshelve(
+    shelves: UnroutableJobs, sessions: Iterable[SessionView], closed: Collection[SessionId], *, max_batch: int,
+    offered: Collection[str] = (),
+) -> tuple[Plan, bool]:
+    """Plan the assignment of unroutable jobs to sessions that can run them.
+
+    Args:
+        shelves: The waiting groups, and the names that each session registered.
+        sessions: The sessions that may receive jobs.
+        closed: Sessions kept free for an isolated job.
+        max_batch: The maximum number of jobs to assign.
+        offered: Wait lists to try on any session that defines the name, as it may accept what others refused.
+
+    Returns:
+        The plan for the store, and whether runnable jobs remain for lack of capacity.
+    """
+    views = [view for view in sessions if not view.draining and not view.isolating and view.session not in closed]
+    taken: dict[tuple[SessionId, str], int] = {}
+    orders: list[RerouteAssignment] = []
+    more = False
+    for shelf in shelves.shelves:
+        if shelf.paused:
+            continue
+        places = [(view.session, pool) for view in views
+                  if takes(shelves, view.session, shelf)
+                  or (shelf.line in offered and knows(shelves, view.session, shelf.name))
+                  for pool in view.pools if any(share.queue == shelf.queue for share in pool.report.queues)]
+        held = [pool.held + taken.get((session, pool.report.name), 0) for session, pool in places]
+        slots = [max(1, pool.report.slots) for _, pool in places]
+        room = [max(0, pool.report.capacity - n) for (_, pool), n in zip(places, held, strict=True)]
+        wanted = min(shelf.jobs, max_batch)
+        levels = [n / rate for n, rate in zip(held, slots, strict=True)]
+        counts = fill(wanted, slots, levels, room) if wanted > 0 else [0] * len(places)
+        for (session, pool), count in zip(places, counts, strict=True):
+            if count:
+                name = pool.report.name
+                taken[session, name] = taken.get((session, name), 0) + count
+                orders.append(RerouteAssignment(session, name, shelf.queue, shelf.line, count))
+        given = sum(counts)
+        max_batch -= given
+        more = more or (bool(places) and given < shelf.jobs)
+    return Plan(shelved=tuple(orders)), more
+
+
+def unknown(shelves: UnroutableJobs, sessions: Iterable[SessionView]) -> tuple[UnroutableGroup, ...]:
+    """Return the groups that no session serving their queue can run."""
+    views = tuple(sessions)
+    return tuple(shelf for shelf in shelves.shelves if not any(
+        takes(shelves, view.session, shelf) for view in views if serves(view, shelf.queue)))
+
+
+def unexplained(shelves: UnroutableJobs, sessions: Iterable[SessionView]) -> tuple[UnroutableGroup, ...]:
+    """Return the `unknown` groups whose name some session defines. Finding their reason requires reading a job."""
+    views = tuple(sessions)
+    return tuple(shelf for shelf in unknown(shelves, views) if not shelf.need
+                 and shelf.line not in {unroutable_list(shelf.queue, shelf.name, mark) for mark in ("", UNSEALED)}
+                 and any(knows(shelves, view.session, shelf.name) for view in views))
+
+
+def serves(view: SessionView, queue: str) -> bool:
+    """Return whether any pool of the session serves the queue."""
+    return any(share.queue == queue for pool in view.pools for share in pool.report.queues)

@@ -1,0 +1,95 @@
+"""The leader's decisions on waking jobs when an event arrives or a child job ends."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.kv.events import CHILD, Call, WaitKind, awaited_in, put_call, waiter_of
+from callboard.core.kv.runs import AWAITS, EVENT, SAGA_CHECK_MS, WAKES, put_saga
+from callboard.core.kv.values import Change, Drop, Expect, Move, Put, Sweep
+from callboard.core.lifecycle import LIVE, Event
+from callboard.core.limits.wait_lists import Joined
+from callboard.core.records import JobState
+from callboard.core.storage.change_feed import GATE
+from callboard.core.storage.ids import is_member
+from callboard.core.storage.wait_lists import GATE_LATER
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Mapping, Sequence
+
+    from callboard.core.kv.values import KvEntry
+    from callboard.core.records import JobChange
+
+FIRST_PAUSE_MS: Final = 10
+_DOUBLINGS_MAX: Final = 7
+"""Backoff limit (1.3 s) of a wake-up call for a running job, which may take long to reach its wait."""
+
+
+class Seen(NamedTuple):
+    """The store's state, read after the wake-up calls.
+
+    Attributes:
+        holders: Admitted jobs, which hold their keys.
+    """
+
+    now_ms: int
+    states: Mapping[str, JobState]
+    holders: Collection[str]
+
+
+def calls_for_parents(news: Iterable[JobChange]) -> list[Call]:
+    """Return wake-up calls for the parents of the child workflows that have ended."""
+    ended = [one.job_id for one in news if one.job_id.startswith(CHILD) and one.state not in LIVE]
+    return [Call(box, "") for box in dict.fromkeys(ended) if not is_member(box)]
+
+
+def called(call: Call, waiting: Iterable[KvEntry]) -> list[KvEntry]:
+    """Return the waiters at the call's mailbox that it is meant for."""
+    def is_meant(note: KvEntry) -> bool:
+        found = awaited_in(note)
+        return found is not None and (found[:2] == (WaitKind.EVENT, call.name) if call.name
+                                      else found.what is WaitKind.JOB)
+
+    return list(filter(is_meant, waiting))
+
+
+def is_on_its_way(job_id: str, seen: Seen) -> bool:
+    """Return whether a job may be going to sleep: it runs, or admission has yet to process its sleep.
+
+    If it were woken now, that pending change would put it back to sleep until its deadline.
+    """
+    state = seen.states.get(job_id)
+    return state is JobState.RUNNING or (state is JobState.DELAYED and job_id in seen.holders)
+
+
+def wake_up(note: KvEntry, seen: Seen) -> Change | None:
+    """Return the change that wakes this entry's job; None if it can't be woken now, or will run anyway."""
+    job_id = waiter_of(note)
+    writes: list[Put | Drop] = [Drop(AWAITS, note.id), put_saga(job_id, SAGA_CHECK_MS)]
+    state, told = seen.states.get(job_id), (writes, [Expect(AWAITS, note.id, note.version)])
+    if state is JobState.WAITING:  # it has keys or a tenant, so it queues for admission from now
+        move = Move(job_id, Event.STAND_BACK, needed=True, leaves=GATE_LATER, line=GATE_LATER, place=seen.now_ms)
+        return Change(*told, moves=[move], tells=[(GATE, state, Joined(1, seen.now_ms, GATE_LATER).pack())])
+    if state is JobState.DELAYED and not is_on_its_way(job_id, seen):
+        return Change(*told, moves=[Move(job_id, Event.WAKE, needed=True)])
+    return None
+
+
+def stays(jobs: Sequence[str], refused: Collection[str], seen: Seen) -> bool:
+    """Return whether a call must be retried; `refused` lists the jobs that the store did not wake.
+
+    A waiting job that has left its wait list is already awake.
+    """
+    return any(is_on_its_way(job_id, seen) or (job_id in refused and seen.states[job_id] is JobState.DELAYED)
+               for job_id in jobs)
+
+
+def settled(note: KvEntry, call: Call, seen: Seen, *, again: bool) -> Change:
+    """Return the change that ends or postpones a call. Its event is deleted with its job, or now if that is gone."""
+    same = [Expect(WAKES, note.id, note.version)]
+    if seen.states.get(call.box, JobState.FORGOTTEN) is JobState.FORGOTTEN and not again:
+        return Change([Drop(WAKES, note.id), Sweep(EVENT, call.box)], same)
+    if again:
+        pause_ms = FIRST_PAUSE_MS << min(max(call.tries, 0), _DOUBLINGS_MAX)
+        return Change([put_call(call._replace(tries=call.tries + 1), pause_ms)], same)
+    return Change([Drop(WAKES, note.id)], same, owner=call.box if call.name else "")

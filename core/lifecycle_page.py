@@ -1,0 +1,50 @@
+"""The generator of docs/internals/lifecycle.md from the table in `core/lifecycle.py`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from callboard.core.lifecycle import Charge, rows
+from callboard.core.records import JobState, Step
+
+if TYPE_CHECKING:
+    from callboard.core.lifecycle import TableLine
+
+_HEAD = """# A job's life
+
+`make docs` draws this page from the table in `core/lifecycle.py`, which every store follows. Anything that is not in
+the table does not happen: the store refuses it, or leaves the job alone. With a delay of 0, `delayed` means `ready`.
+
+- **attempt**: the job ended by its own doing. **loss**: its node died. Both are limited.
+- **doubt**: its node died, and perhaps the job had not started.
+- **token**: given at each assignment. It is never used again once the job has left the node.
+- **failed()**: a job that fails permanently and defines `failed()` goes to a node once more for it.
+"""
+
+
+def document() -> str:
+    """Return the page as Markdown."""
+    head = ["| state | event | next | charges | token |", "|---|---|---|---|---|"]
+    lines = [_HEAD, "```mermaid", "stateDiagram-v2", *_arrows(), "```", "", *head]
+    for row in rows():
+        then = row.then
+        charge = "" if then.charge is Charge.NOTHING else then.charge.name.lower()
+        hook = ", then failed()" if then.step is Step.FAILED_HOOK else ""
+        lines.append(f"| {_name(row)} | {row.event.name.lower()} | {then.to.name.lower()}{hook} | {charge} | "
+                     f"{then.token.name.lower()} |")
+    return "\n".join(lines) + "\n"
+
+
+def _name(row: TableLine) -> str:
+    state = "(pushed)" if row.state is None else row.state.name.lower()
+    return f"{state}, failed()" if row.step is Step.FAILED_HOOK else state
+
+
+def _arrows() -> list[str]:
+    """Return one arrow for each pair of states, labelled with its events."""
+    events: dict[tuple[JobState | None, JobState], list[str]] = {}
+    for row in rows():
+        if row.step is Step.HANDLE and row.then.to is not row.state:
+            events.setdefault((row.state, row.then.to), []).append(row.event.name.lower())
+    return [f"    {'[*]' if start is None else start.name.lower()} --> {end.name.lower()}: {', '.join(names)}"
+            for (start, end), names in events.items()]

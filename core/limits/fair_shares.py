@@ -1,0 +1,65 @@
+"""Weighted fair queuing among wait lists that share a queue's slots or a key's capacity."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+from collections import Counter
+from heapq import heappop, heappush
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+FIRST_TURNS: Final = 20
+"""Maximum turns at once for a wait list whose weight is still unknown, and may be small."""
+
+
+class FairShares:
+    """A scheduler that gives the next turn to the wait list served least for its weight."""
+
+    def __init__(self) -> None:
+        """Start with no turns taken."""
+        self._had: dict[str, float] = {}
+        self._weights: dict[str, float] = {}
+        self._now = 0.0  # virtual time: the usage of the list served last
+        self._order: list[tuple[float, str]] = []  # non-empty lists, sorted by usage
+
+    @property
+    def waiting(self) -> bool:
+        """True if any wait list has jobs."""
+        return bool(self._order)
+
+    def begins(self, line: str) -> None:
+        """Activate a wait list that was empty. It earns no credit for its idle time."""
+        self.ends(line)
+        self._had[line] = max(self._had.get(line, 0.0), self._now)
+        insort(self._order, (self._had[line], line))
+
+    def ends(self, line: str) -> bool:
+        """Deactivate a wait list, and return whether it was active."""
+        entry = self._had.get(line, 0.0), line
+        at = bisect_left(self._order, entry)
+        found = self._order[at : at + 1] == [entry]
+        if found:
+            del self._order[at]
+        return found
+
+    def had_turn(self, line: str, weight: float) -> None:
+        """Charge a wait list for one turn."""
+        had, waits = self._had.get(line, 0.0), self.ends(line)
+        self._now = max(self._now, had)
+        self._had[line], self._weights[line] = had + 1 / weight, weight
+        if waits:
+            insort(self._order, (self._had[line], line))
+
+    def turns(self, lengths: Mapping[str, int], room: int) -> Counter[str]:
+        """Return how many of the next `room` turns each active wait list gets."""
+        waiting = self._order[: max(0, room)]  # sorted, and so a heap
+        found: Counter[str] = Counter()
+        while room > 0 and waiting:
+            had, line = heappop(waiting)
+            found[line] += 1
+            room -= 1
+            if found[line] < lengths[line] and (line in self._weights or found[line] < FIRST_TURNS):
+                heappush(waiting, (had + 1 / self._weights.get(line, 1.0), line))
+        return found

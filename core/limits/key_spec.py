@@ -1,0 +1,128 @@
+"""A job's limit keys and tenant: validation, and the encoding that is stored with the job."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+
+from callboard.core.checks import text
+from callboard.core.codec import decode, encode
+from callboard.core.errors import CodecError, InvalidArgument
+from callboard.core.text.printable import quoted
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+KEYS_MAX: Final = 10
+"""Maximum keys per job."""
+KEY_MAX: Final = 100
+"""Maximum length of a key or tenant name, in characters."""
+WEIGHT_MAX: Final = 1_000.0
+_ABOUT_MAX_BYTES: Final = 8_192
+HOW_TO_LIMIT: Final = ('give the job a key, limit="api", and set its rate or concurrency with `callboard limit --key '
+                       "api --rate 2 --per 1 --running 10` or Client.limit_key")
+_RATE: Final = (r"(?i)\s*\d+(?:\.\d+)?\s*(?:/|per\b)\s*(?:\d+\s*)?"
+                r"(?:ms|[smhd]|(?:sec|second|min|minute|hr|hour|day)s?)\s*")
+
+
+@dataclass(frozen=True, slots=True)
+class Tenant:
+    """The customer or account that a job belongs to. Tenants share a queue in proportion to their weights.
+
+    Args:
+        name: The tenant's name, 1 to 100 printable characters.
+        weight: Its relative share, from 0.001 to 1,000; 1 by default. A tenant of weight 3 gets three times as many
+            turns as one of weight 1.
+
+    Raises:
+        InvalidArgument: A value is of the wrong type or out of range.
+    """
+
+    name: str
+    weight: float = 1.0
+
+    def __post_init__(self) -> None:
+        """Check the values."""
+        text(self.name, "the name of a Tenant", KEY_MAX)
+        weight = cast("object", self.weight)
+        fits = isinstance(weight, (int, float)) and not isinstance(weight, bool)
+        if not fits or not 1 / WEIGHT_MAX <= self.weight <= WEIGHT_MAX:
+            raise InvalidArgument(f"Tenant(weight=...) must be a number from 0.001 to 1,000, not {quoted(weight)}")
+
+
+class KeySpec(NamedTuple):
+    """The properties of a job that determine its admission.
+
+    Attributes:
+        keys: Its limit keys. It needs capacity under all of them.
+        tenant: Its tenant, if any.
+        priority: Its priority within a wait list, highest first.
+        may_wait: It is not at_most_once, so it may wait for its key on a node and be deferred there. Older producers
+            don't set this.
+        serial: Its serial key, or empty.
+        follows: Its predecessor's id; set only in the entry of an admitted follower.
+    """
+
+    queue: str
+    keys: tuple[str, ...] = ()
+    tenant: Tenant | None = None
+    priority: int = 0
+    may_wait: bool = False
+    serial: str = ""
+    follows: str = ""
+
+
+def keys_of(value: object) -> tuple[str, ...] | None:
+    """Validate a key or list of keys, and return the distinct ones, or None. Raises InvalidArgument."""
+    many: Sequence[object] = [value] if isinstance(value, str) else cast("Sequence[object]", value)
+    if not isinstance(many, (list, tuple)) or len(many) > KEYS_MAX:
+        raise InvalidArgument(f"limit must be a key, or a list of at most {KEYS_MAX}, not {quoted(value)}: "
+                              f"{HOW_TO_LIMIT}")
+    found = tuple(sorted({text(key, "a limit's key", KEY_MAX) for key in many}))
+    if any("*" in key for key in found):
+        raise InvalidArgument(f"a job's limit key must not contain *, which marks a key prefix: {quoted(value)}")
+    return found or None
+
+
+def looks_like_rate(key: str) -> bool:
+    """Return whether a key reads as a rate, such as `2/s` or `100 per minute`."""
+    return key.lstrip()[:1].isdigit() and re.fullmatch(_RATE, key) is not None
+
+
+def tenant_of(value: object) -> Tenant:
+    """Convert a name or `Tenant` to a `Tenant`. Raises InvalidArgument."""
+    if isinstance(value, (list, tuple)):  # the encoded form
+        return Tenant(*value)  # pyright: ignore[reportUnknownArgumentType]  # Tenant validates them
+    return value if isinstance(value, Tenant) else Tenant(text(value, "tenant", KEY_MAX))
+
+
+def pack_about(about: KeySpec) -> bytes:
+    """Encode a key spec."""
+    tenant = about.tenant and [about.tenant.name, float(about.tenant.weight)]
+    more = [about.may_wait, about.serial, about.follows] if about.serial else [True] if about.may_wait else []
+    return encode([about.queue, list(about.keys), tenant, about.priority, *more], max_bytes=_ABOUT_MAX_BYTES,
+                  what="limits")
+
+
+def unpack_about(data: bytes) -> KeySpec:
+    """Decode a key spec. Raises CodecError if it is malformed."""
+    found: Any = decode(data, max_bytes=_ABOUT_MAX_BYTES)
+    try:
+        match found:
+            case [str(queue), list(keys), tenant, int(priority), *more]:
+                return KeySpec(queue, keys_of(keys) or (), None if tenant is None else tenant_of(tenant), priority,
+                               bool(more) and more[0] is True, *_serial_in(more))
+            case _:
+                pass
+    except (InvalidArgument, TypeError) as error:
+        raise CodecError(f"a job's limit keys and tenant can't be read: {error}", cause=error) from error
+    raise CodecError("a job's limit keys and tenant can't be read")
+
+
+def _serial_in(more: Sequence[object]) -> tuple[str, str]:
+    match more:
+        case [_, str(serial), str(follows), *_]:
+            return text(serial, "serial", KEY_MAX), follows
+        case _:
+            return "", ""

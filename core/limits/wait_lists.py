@@ -1,0 +1,160 @@
+"""The wait lists of jobs that await admission: their names, and the position of a new job.
+
+There is a list per key, tenant in a queue, tenant under a key, serial key and inactive queue, and one for delayed jobs.
+The store puts a new job into its list at once, and reports only counts per list to the leader. A hundred thousand jobs
+thus make a few hundred change feed entries, and delay no others.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.definitions.options import PRIORITY_MAX
+from callboard.core.errors import CodecError
+from callboard.core.limits.key_spec import KeySpec, unpack_about
+from callboard.core.storage.wait_lists import FOR_GATE, GATE_LATER
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+KEY, TENANT, RESTS = f"{FOR_GATE}key ", f"{FOR_GATE}tenant ", f"{FOR_GATE}rests "
+"""Wait list prefixes, followed respectively by a key; a queue, a space and a tenant; a queue."""
+SHARE: Final = f"{FOR_GATE}share "
+"""Prefix for a tenant under a key. The key's length, a space, the key and the tenant follow: both may have spaces."""
+_PRIORITY_MS: Final = 1 << 44
+"""Larger than any timestamp, yet small enough to keep positions within 2^53, as Redis requires."""
+SERIAL: Final = f"{FOR_GATE}serial "
+"""Prefix for a serial key, which follows it."""
+NO_TICKET: Final = _PRIORITY_MS
+"""Offset of the time at which a job joins a serial key's list. Returning followers sort before it, by ticket."""
+
+
+@lru_cache(maxsize=4096)
+def about_of(gate: bytes) -> KeySpec:
+    """Decode a job's key spec. An unreadable one counts as empty, so that it blocks no other job."""
+    try:
+        return unpack_about(gate)
+    except CodecError:
+        return KeySpec("")
+
+
+def tenant_and_keys(gate: bytes | None) -> tuple[str | None, tuple[str, ...]]:
+    """Return the name of a job's tenant, or None, and its keys."""
+    return (None, ()) if gate is None else (_tenant_in(gate), about_of(gate).keys)
+
+
+def serial_key(gate: bytes | None) -> str | None:
+    """Return a job's serial key, if it has one."""
+    return None if gate is None else about_of(gate).serial or None
+
+
+def serial_of_line(line: str) -> str | None:
+    """Return the serial key whose wait list this is, if it is one."""
+    return line[len(SERIAL):] if line.startswith(SERIAL) else None
+
+
+def is_of_tenant(gate: bytes | None, tenant: str) -> bool:
+    """Return whether a job belongs to the named tenant."""
+    return gate is not None and _tenant_in(gate) == tenant
+
+
+@lru_cache(maxsize=4096)
+def _tenant_in(gate: bytes) -> str | None:
+    tenant = about_of(gate).tenant
+    return None if tenant is None else tenant.name
+
+
+def line_of(about: KeySpec, key: str | None) -> str:
+    """Return the list in which a job waits for a key or, without one, for its tenant's turn."""
+    if key is not None:
+        return KEY + key if about.tenant is None else f"{SHARE}{len(key)} {key}{about.tenant.name}"
+    return f"{TENANT}{about.queue} {about.tenant.name if about.tenant else ''}"
+
+
+def key_of_line(line: str) -> str | None:
+    """Return the key that a wait list belongs to, if any."""
+    if line.startswith(SHARE):
+        length, _, rest = line[len(SHARE):].partition(" ")
+        return rest[: int(length)] if length.isdecimal() else rest
+    return line[len(KEY):] if line.startswith(KEY) else None
+
+
+def tenant_of_line(line: str) -> str | None:
+    """Return the tenant whose wait list in a queue this is, if it is one."""
+    return line[len(TENANT):].partition(" ")[2] if line.startswith(TENANT) else None
+
+
+def tenant_under_key(line: str) -> str | None:
+    """Return the tenant whose wait list under a key this is, if it is one."""
+    key = key_of_line(line) if line.startswith(SHARE) else None
+    return None if key is None else line[len(SHARE):].partition(" ")[2][len(key):]
+
+
+def queue_of_line(line: str) -> str:
+    """Return the queue of a tenant's wait list."""
+    return line[len(TENANT):].partition(" ")[0]
+
+
+def resting_queue(line: str) -> str | None:
+    """Return the paused or unserved queue that a wait list belongs to, if any."""
+    return line.removeprefix(RESTS) if line.startswith(RESTS) else None
+
+
+def place_of(about: KeySpec, asked_ms: int) -> int:
+    """Return a job's position in its wait list, lowest first: by priority, then by arrival time."""
+    return (PRIORITY_MAX - about.priority) * _PRIORITY_MS + asked_ms
+
+
+def asked_ms_of(place: int) -> int:
+    """Return the arrival time in a position; 0 for a job that was admitted and returned to the head."""
+    return place % _PRIORITY_MS
+
+
+@lru_cache(maxsize=4096)
+def first_line(gate: bytes, delay_ms: int) -> tuple[str, int]:
+    """Return a new job's wait list, and its position as an offset from the store's clock.
+
+    Args:
+        gate: The encoded key spec, as in `NewJob`.
+        delay_ms: The delay until the job may start.
+    """
+    about = about_of(gate)
+    if about.serial and delay_ms <= 0:
+        return SERIAL + about.serial, NO_TICKET
+    if delay_ms > 0 or not (about.keys or about.tenant):
+        return GATE_LATER, delay_ms
+    return line_of(about, None if about.tenant else about.keys[0]), place_of(about, 0)
+
+
+class Joined(NamedTuple):
+    """A change feed entry that counts the jobs which joined a wait list.
+
+    Attributes:
+        place: The lowest of their positions.
+    """
+
+    jobs: int
+    place: int
+    line: str
+
+    def pack(self) -> bytes:
+        """Encode the entry. The stores' scripts produce the same format."""
+        return f"{self.jobs} {self.place} {self.line}".encode()
+
+
+def joined(places: Iterable[tuple[str, int]]) -> list[Joined]:
+    """Summarise (wait list, position) pairs as change feed entries."""
+    found: dict[str, Joined] = {}
+    for line, place in places:
+        before = found.get(line)
+        jobs, first = (0, place) if before is None else before[:2]
+        found[line] = Joined(jobs + 1, min(place, first), line)
+    return list(found.values())
+
+
+def unpack_joined(data: bytes | None) -> Joined | None:
+    """Decode a `Joined` entry; None if it is malformed."""
+    jobs, _, rest = (data or b"").decode("utf-8", "replace").partition(" ")
+    place, _, line = rest.partition(" ")
+    return Joined(int(jobs), int(place), line) if jobs.isdecimal() and place.isdecimal() and line else None

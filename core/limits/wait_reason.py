@@ -1,0 +1,150 @@
+"""The reasons why jobs wait for admission, as codes and as sentences."""
+
+from __future__ import annotations
+
+import shlex
+from enum import StrEnum
+from typing import TYPE_CHECKING, NamedTuple
+
+from callboard.core.limits.admission import BATCH, limit_of
+from callboard.core.limits.rate_window import RateWindow
+from callboard.core.limits.stops import Stops, told_stop
+from callboard.core.limits.wait_lists import key_of_line, resting_queue, serial_of_line, tenant_of_line
+from callboard.core.storage.wait_lists import GATE_LATER
+from callboard.core.text.printable import span
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from callboard.core.records import KeyLimit, KeyRow
+
+
+class HoldReason(StrEnum):
+    """The reason why jobs wait for a key."""
+
+    STOPPED = "stopped"
+    """An operator stopped the key."""
+    SHUT = "shut"
+    """The key's limit is 0, so no job can start."""
+    THROTTLED = "throttled"
+    """A job has throttled the key."""
+    LIMIT = "limit"
+    """The key is at its concurrency or rate limit."""
+
+
+class Keys:
+    """A snapshot of the keys' state."""
+
+    def __init__(self, rows: Iterable[KeyRow], now_ms: int) -> None:
+        """Index the rows; `now_ms` is the store's clock."""
+        self.rows = {row.key: row for row in rows}
+        self.stops = Stops(self.rows.values())
+        self.now_ms = now_ms
+
+    def throttled_until_ms(self, key: str) -> int:
+        """Return the time until which a key is throttled; 0 if it never was."""
+        return RateWindow.unpack(self.rows[key].spent).until_ms if key in self.rows else 0
+
+    def why(self, key: str) -> HoldReason:
+        """Return the reason why jobs wait for a key."""
+        limit = limit_of(self.rows, key)
+        if self.stops.last(key) is not None:
+            return HoldReason.STOPPED
+        if 0 in {limit.running, limit.rate}:
+            return HoldReason.SHUT
+        return HoldReason.THROTTLED if self.now_ms < self.throttled_until_ms(key) else HoldReason.LIMIT
+
+
+class WaitingJob(NamedTuple):
+    """The situation of a job that awaits admission.
+
+    Attributes:
+        line: Its wait list.
+        place: Its position there.
+        keys: The keys that have a limit, a stop or a rate window.
+        ahead: The number of jobs before it, as far as they were counted.
+        own: The job's keys, if known.
+        turn: The job that has the turn of its serial key, or empty.
+    """
+
+    line: str
+    place: int
+    keys: Sequence[KeyRow]
+    ahead: int
+    own: Sequence[str] = ()
+    turn: str = ""
+
+
+def told_limit(limit: KeyLimit | None) -> str:
+    """Describe a limit, such as `3 at once, 100 in 60 s`."""
+    if limit is None:
+        return "one at a time"
+    parts = [] if limit.running is None else [f"{limit.running:,} at once"]
+    return ", ".join([*parts, *([] if limit.rate is None else [f"{limit.rate:,} in {limit.per_s:g} s"])])
+
+
+def told_turn(key: str, holder: str) -> str:
+    """Return the sentence for a job that waits for the turn of a serial key."""
+    if not holder:
+        return f"it waits for the turn of serial key {key}, which the leader passes on within a second"
+    return (f"it waits for the turn of serial key {key}, which job {holder} has until it ends "
+            f"(`callboard why {shlex.quote(holder)}`)")
+
+
+def told_in_line(where: WaitingJob, now_ms: int) -> tuple[str, str]:
+    """Return why a job waits, as a code for scripts and a sentence."""
+    if serial_of_line(where.line) is not None:
+        return _explain_unstopped(where, now_ms)
+    stops, key = Stops(where.keys), key_of_line(where.line)
+    for one in (key, *where.own) if key is not None else where.own:
+        if (stop := stops.last(one)) is None:
+            continue
+        family = "" if stop.key == one else f", with all of {stop.key},"
+        argument = shlex.join(["--", stop.key] if stop.key.startswith("-") else [stop.key])
+        told = f"key {one}{family} is {told_stop(stop, now_ms)}; `callboard key start {argument}` starts it now"
+        if where.line != GATE_LATER or where.place <= now_ms:
+            return "stopped", told
+        return "delayed", f"it may begin in {span(where.place - now_ms)}. Besides, {told}"
+    return _explain_unstopped(where, now_ms)
+
+
+def _explain_unstopped(where: WaitingJob, now_ms: int) -> tuple[str, str]:
+    line = where.line
+    if line == GATE_LATER and where.place <= now_ms:
+        return "next", "the leader checks within a second whether it can be admitted"
+    if line == GATE_LATER:
+        left_ms = where.place - now_ms
+        return "delayed", f"it may begin in {span(left_ms)}, and then needs capacity under its keys"
+    before = f"{where.ahead:,}{' or more' if where.ahead >= BATCH else ''} wait before it"
+    if (serial := serial_of_line(line)) is not None:
+        return "serial", f"{told_turn(serial, where.turn)}; {before}"
+    tenant = tenant_of_line(line)
+    if tenant is not None:
+        return "tenant", (f"it waits for the turn of tenant {tenant}: the tenants of a queue have equal shares of it, "
+                          f"or shares by their weights; {before}")
+    key = key_of_line(line)
+    if key is None:
+        return "next", f"it waits, without its keys, until queue {resting_queue(line)} runs jobs again; {before}"
+    return "key", f"{_explain_key(key, where.keys, now_ms)}; {before}"
+
+
+def _explain_key(key: str, keys: Sequence[KeyRow], now_ms: int) -> str:
+    known = {row.key: row for row in keys}
+    limit = limit_of(known, key)
+    spent = RateWindow.unpack(known[key].spent) if key in known else RateWindow()
+    if now_ms < spent.until_ms:
+        left_ms = spent.until_ms - now_ms
+        return f"key {key} was throttled by a job: nothing starts under it for {span(left_ms)}"
+    remedy = f"`callboard limit --key {shlex.quote(key)} --running N` changes that"
+    if 0 in {limit.running, limit.rate}:
+        return f"key {key} lets no job start, because its limit is 0; {remedy}"
+    if limit.rate is not None and spent.room(limit, now_ms) == 0:
+        return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s; the next one begins in "
+                f"{span(max(0, spent.next_ms(now_ms) - now_ms))}")
+    if limit.rate is not None:
+        running = "" if limit.running is None else f", and {limit.running:,} run at once"
+        return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s{running}; admitted jobs use that "
+                "capacity, whether they run or wait for a slot")
+    if limit.running is None:
+        return f"key {key} has capacity, and the leader checks within a second"
+    return f"key {key} lets {limit.running:,} run at once, and is at that limit; {remedy}"

@@ -1,0 +1,245 @@
+"""Admin commands and their announcement: tags 82 to 86, 105, 110 to 123. See docs/internals/commands.md."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from callboard.core.messages.base import Message, message
+from callboard.core.records import Token
+
+
+@message(82)
+class Scale(Message, frozen=True):
+    """Set a queue's concurrency. The setting is stored. Answered with Done.
+
+    Attributes:
+        queue: The queue's name.
+        slots: The number of concurrent jobs per node. None removes the override (without `node`, all of the queue's
+            overrides), and nodes use their own settings again.
+        node: A node's name, or None (the default) for every node.
+    """
+
+    queue: str
+    slots: int | None
+    node: str | None = None
+
+
+@message(83)
+class SetPaused(Message, frozen=True):
+    """Pause or resume a queue. Durable. Answered with Done."""
+
+    queue: str
+    paused: bool
+
+
+@message(84)
+class CancelJob(Message, frozen=True):
+    """Cancel a job that waits or runs; answered with Done, whose count is a CancelResult."""
+
+    job_id: str
+
+
+@message(85)
+class PurgeQueue(Message, frozen=True):
+    """Delete a queue's waiting jobs. Answered with Done, which counts them."""
+
+    queue: str
+
+
+@message(122)
+class PurgeTenant(Message, frozen=True):
+    """Delete one tenant's waiting jobs from a queue. Answered with Done, which counts them.
+
+    This is not a field of PurgeQueue, because a node that ignored the field would purge the whole queue.
+    """
+
+    queue: str
+    tenant: str
+
+
+@message(86)
+class DrainNode(Message, frozen=True):
+    """Stop assigning jobs to a node, or resume with `draining=False`. Stored by node name. Answered with Done."""
+
+    node: str
+    draining: bool = True
+
+
+@message(110)
+class SetLimits(Message, frozen=True):
+    """Set a queue's maximum depth and priority aging. Answered with Done.
+
+    Attributes:
+        queue: The queue's name.
+        max_depth: The maximum number of waiting jobs. None (the default) uses the store's default.
+        aging_s: The wait in seconds that raises a job's priority by one. None (the default) uses the store's default.
+    """
+
+    queue: str
+    max_depth: int | None = None
+    aging_s: float | None = None
+
+
+@message(111)
+class RetryFailed(Message, frozen=True):
+    """Make a failed job ready again, if `token` is still its last token or is None. Answered with Done."""
+
+    job_id: str
+    token: Token | None = None
+
+
+@message(112)
+class ForgetFailed(Message, frozen=True):
+    """Delete failed jobs. Answered with Done, which counts them.
+
+    Attributes:
+        job_ids: The jobs, or None (the default) for all.
+        queue: Restricts the command to this queue.
+        until_ms: Without `job_ids`, only jobs that failed up to this time by the store's clock. Defaults to now.
+    """
+
+    job_ids: tuple[str, ...] | None = None
+    queue: str | None = None
+    until_ms: int | None = None
+
+
+@message(113)
+class RemoveSchedule(Message, frozen=True):
+    """Remove a cron entry; answered with Done, whose count is 0 where there was none."""
+
+    name: str
+
+
+@message(114)
+class AdoptCluster(Message, frozen=True):
+    """Make the store accept leaders from another cluster backend. Answered with Done."""
+
+    cluster_id: str
+    backend: str
+
+
+@message(115)
+class OrderGiven(Message, frozen=True):
+    """Client to node: log a command that was executed, and make all nodes check the store at once.
+
+    Attributes:
+        order: The encoded command.
+        by: The user who issued it.
+        count: The count in its reply.
+    """
+
+    order: bytes
+    by: str
+    count: int = 0
+
+
+@message(116)
+class RetryAllFailed(Message, frozen=True):
+    """Make all failed jobs ready again. Answered with Done, which counts them.
+
+    Attributes:
+        queue: Restricts the command to this queue.
+        until_ms: Only jobs that failed up to this time by the store's clock. Defaults to now.
+    """
+
+    queue: str | None = None
+    until_ms: int | None = None
+
+
+@message(117)
+class PruneFinished(Message, frozen=True):
+    """Delete all completed and cancelled jobs and their results. Answered with Done, which counts them.
+
+    Attributes:
+        until_ms: Only jobs that ended up to this time by the store's clock. Defaults to now.
+    """
+
+    until_ms: int | None = None
+
+
+@message(118)
+class RunSchedule(Message, frozen=True):
+    """Push a cron entry's job now; the entry's ticks stay as they are. Answered with Done.
+
+    Attributes:
+        name: The entry's name.
+        job_id: The new job's id, which makes the command safe to repeat.
+    """
+
+    name: str
+    job_id: str
+
+
+@message(105)
+class SetKeyLimit(Message, frozen=True):
+    """Set a key's concurrency limit and rate limit. With neither, remove its limits.
+
+    Attributes:
+        key: A key, or a key prefix ending in `*`.
+        running: The maximum number of concurrent jobs.
+        rate: The maximum number of starts within `per_s`.
+        per_s: The rate limit's period in seconds. Defaults to 1.
+    """
+
+    key: str
+    running: int | None = None
+    rate: int | None = None
+    per_s: float = 1.0
+
+
+@message(123)
+class StopKey(Message, frozen=True):
+    """Stop starting a key's jobs in all queues, or resume. Its limits are unchanged. Answered with Done.
+
+    Attributes:
+        key: A key, or a key prefix ending in `*`.
+        stopped: False lifts the stop.
+        until_ms: The time at which the stop expires, by the store's clock. By default it lasts until lifted.
+        reason: A text shown with the stop.
+        by: The user who stops the key. `Client.order` fills it in.
+        replace: Also replace a stop on this name that ends later. Otherwise that one stays, and the count is 0.
+    """
+
+    key: str
+    stopped: bool = True
+    until_ms: int | None = None
+    reason: str = ""
+    by: str = ""
+    replace: bool = False
+
+
+@message(119)
+class PauseSchedule(Message, frozen=True):
+    """Pause a cron entry, or resume it with `paused=False`. Ticks in between never fire. Answered with Done."""
+
+    name: str
+    paused: bool = True
+
+
+@message(120)
+class RetryJobs(Message, frozen=True):
+    """Make these failed jobs ready again in one operation. Answered with Done, which counts them.
+
+    Attributes:
+        job_ids: The jobs. Those that are no longer failed are skipped.
+        tokens: For each job, its expected last token, or None to retry it regardless. If empty, no token is checked.
+    """
+
+    job_ids: tuple[str, ...]
+    tokens: tuple[Token | None, ...] = ()
+
+
+@message(121)
+class SetHours(Message, frozen=True):
+    """Assign a queue's jobs only within opening hours, such as `22:00-06:00`; None lifts them. Answered with Done."""
+
+    queue: str
+    open: str | None = None
+    zone: str = "UTC"
+
+
+ORDERS: Final = (Scale, SetPaused, CancelJob, PurgeQueue, DrainNode, SetLimits, RetryFailed, ForgetFailed,
+                 RemoveSchedule, AdoptCluster, RetryAllFailed, PruneFinished, RunSchedule, PauseSchedule, SetKeyLimit,
+                 RetryJobs, SetHours, PurgeTenant, StopKey)
+LONG_ORDERS: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs)
+"""Bulk commands, which may affect millions of jobs."""

@@ -1,0 +1,118 @@
+"""Forecasts of when a backlog clears, from recent minutes, for the dashboard, `status` and `why`."""
+
+from __future__ import annotations
+
+from statistics import median
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+LOOK_BACK_MINUTES: Final = 15
+"""The window for medians. With means, one push of thousands of jobs would show the queue as losing for an hour."""
+_TURN_MINUTES: Final = 3
+"""This many consecutive minutes against the medians count as a change of trend."""
+_NAMES_MAX: Final = 3
+_FAR_MINUTES: Final = 14 * 1_440
+"""The forecast horizon."""
+
+
+class Pace(NamedTuple):
+    """Jobs per minute: the throughput while there is a backlog, and the arrival rate."""
+
+    ended: float
+    came: float
+
+
+def pace(ended: Sequence[int], waiting: Sequence[int | None]) -> Pace | None:
+    """Estimate a queue's throughput and arrival rate.
+
+    Args:
+        ended: The executions that ended in each minute, with any outcome, oldest first.
+        waiting: The backlog at the end of each minute; None if it was not sampled.
+
+    Returns:
+        The rates, or None if no minute has a backlog sample at both its start and its end.
+    """
+    last = range(max(1, len(ended) - LOOK_BACK_MINUTES), len(ended))
+    known = [(ended[at], before, after) for at in last
+             if (before := waiting[at - 1]) is not None and (after := waiting[at]) is not None]
+    if not known:
+        return None
+    usual, late = _pace(known), known[-_TURN_MINUTES:]
+    rose, fell = all(after > before for _, before, after in late), all(after < before for _, before, after in late)
+    turned = (rose and usual.came <= usual.ended) or (fell and usual.came >= usual.ended)
+    return _pace(late) if turned else usual
+
+
+def _pace(known: Sequence[tuple[int, int, int]]) -> Pace:
+    busy = [done for done, before, after in known if before and after] or [done for done, _, _ in known]
+    return Pace(median(busy), max(0.0, median(done + after - before for done, before, after in known)))
+
+
+def minutes_left(waiting: int, fast: Pace | None, factor: float = 1.0) -> float | None:
+    """Return the minutes until a backlog clears with `factor` times the slots, or None if never or unknown."""
+    if fast is None or not waiting:
+        return None
+    gained = fast.ended * factor - fast.came
+    left = waiting / gained if gained > 0 else _FAR_MINUTES
+    return left if left < _FAR_MINUTES else None
+
+
+def growth(fast: Pace | None) -> int:
+    """Return a backlog's growth in jobs per minute, or 0 if it is not growing or unknown."""
+    return 0 if fast is None else max(0, round(fast.came - fast.ended))
+
+
+def ends_ms(started_ms: int, now_ms: int, fraction: float | None) -> int | None:
+    """Extrapolate a running job's end time from its reported progress."""
+    if fraction is None or not 0 < fraction <= 1 or now_ms <= started_ms:
+        return None
+    return round(started_ms + (now_ms - started_ms) / fraction)
+
+
+class Backlog(NamedTuple):
+    """A queue with a backlog.
+
+    Attributes:
+        ends: The time at which the backlog should clear, formatted for display; empty if unknown.
+        grows: The backlog's growth in jobs per minute.
+    """
+
+    queue: str
+    waiting: int
+    ends: str = ""
+    grows: int = 0
+
+
+def headline(behind: Sequence[Backlog], queues: int, held: Sequence[str] = (), *, long_waits: bool = False) -> str:
+    """Return the dashboard's headline: which queues need an operator, keep up, or are behind and until when.
+
+    Args:
+        behind: The queues with a backlog.
+        queues: The total number of queues.
+        held: The queues that are blocked until an operator acts.
+        long_waits: Jobs have waited long for other steps. That is not a backlog, but "keep up" would seem to deny it.
+    """
+    if not behind and long_waits:
+        return f"{_for_a_person(held)}{'; no other queue is behind' * (queues > len(held))}." if held else (
+            "No queue is behind.")
+    if not behind:
+        keeps = "All queues keep up." if queues else "There are no jobs yet."
+        return f"{_for_a_person(held)}{'; all other queues keep up' * (queues > len(held))}." if held else keeps
+    worst = max(behind, key=lambda one: one.waiting)
+    until = f" until {worst.ends}" if worst.ends else f", and {worst.grows:,} more each minute" if worst.grows else ""
+    told = f"{worst.waiting:,} job{'s' * (worst.waiting != 1)} behind{until}"
+    if len(behind) > 1:
+        said = f"{len(behind)} queues are behind; {worst.queue} most, {told}."
+    elif held or queues == 1 or long_waits:
+        said = f"{worst.queue} is {told}."
+    else:
+        said = f"All queues keep up but {worst.queue}, which is {told}."
+    return f"{_for_a_person(held)}; {said}" if held else said
+
+
+def _for_a_person(held: Sequence[str]) -> str:
+    first, more = ", ".join(held[:_NAMES_MAX]), len(held) - _NAMES_MAX
+    names = f"{first} and {more:,} more" if more > 0 else " and ".join(first.rsplit(", ", 1))
+    return f"{names} wait{'s' * (len(held) == 1)} for a person"

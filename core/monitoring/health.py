@@ -1,0 +1,164 @@
+"""Queue health: a status and alerts, computed from counts and thresholds."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, Literal
+
+from callboard.core.errors import InvalidArgument
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+    from callboard.core.records import QueueCounts, WaitingCount
+
+Status = Literal["healthy", "warning", "critical"]
+
+
+@dataclass(frozen=True, slots=True)
+class QueueStats:
+    """Job counts of one or more queues. Cancelled jobs are not counted.
+
+    Attributes:
+        total_jobs: The sum of the other four.
+        pending_jobs: Jobs that are waiting, including delayed ones.
+        processing_jobs: Jobs that are assigned to a node or running.
+        failed_jobs: Permanently failed jobs that are still stored (the dead-letter queue).
+        completed_jobs: Jobs completed since the store was created.
+    """
+
+    total_jobs: int
+    pending_jobs: int
+    processing_jobs: int
+    failed_jobs: int
+    completed_jobs: int
+
+
+@dataclass(frozen=True, slots=True)
+class QueueHealth:
+    """A queue's health, and the counts on which it is based.
+
+    Attributes:
+        status: "healthy", "warning" or "critical". It depends on the number of failed jobs, not on the backlog.
+        stats: The queue's job counts.
+    """
+
+    status: Status
+    stats: QueueStats
+
+
+@dataclass(frozen=True, slots=True)
+class Thresholds:
+    """The job counts above which a health check alerts. None disables a threshold.
+
+    Args:
+        failed_warning: Failed jobs above which the status is "warning". Defaults to 100.
+        failed_critical: Failed jobs above which the status is "critical". Defaults to 1,000.
+        pending: Waiting jobs above which there is a backlog alert. Defaults to 1,000.
+        processing: Assigned and running jobs above which there is an alert. Defaults to 100.
+
+    Raises:
+        InvalidArgument: A value is negative or not an integer, or `failed_critical` is below `failed_warning`.
+    """
+
+    failed_warning: int | None = 100
+    failed_critical: int | None = 1_000
+    pending: int | None = 1_000
+    processing: int | None = 100
+
+    def __post_init__(self) -> None:
+        """Validate the thresholds that are set."""
+        for name in ("failed_warning", "failed_critical", "pending", "processing"):
+            value: object = getattr(self, name)
+            if value is not None and (not isinstance(value, int) or isinstance(value, bool) or value < 0):
+                raise InvalidArgument(f"threshold {name} must be a whole number from 0, or None, not {value!r}")
+        warning, critical = self.failed_warning, self.failed_critical
+        if warning is not None and critical is not None and critical < warning:
+            raise InvalidArgument("threshold failed_critical must not be below failed_warning")
+
+
+@dataclass(frozen=True, slots=True)
+class Alert:
+    """A threshold that a queue exceeds.
+
+    Attributes:
+        kind: "failed", "backlog", "processing", or "unknown" for jobs that no live node defines or can decrypt.
+        count: The number of jobs.
+        threshold: The exceeded threshold.
+        status: "warning" or "critical".
+    """
+
+    kind: Literal["failed", "backlog", "processing", "unknown"]
+    count: int
+    threshold: int
+    status: Status
+
+
+DEFAULT_THRESHOLDS: Final = Thresholds()
+
+
+def unserved(counts: Iterable[QueueCounts], served: Collection[str], waiting: Iterable[WaitingCount] = (),
+             ) -> dict[str, int]:
+    """Return the number of waiting jobs in each queue that no node serves.
+
+    Jobs that wait for other jobs need no node yet, and a workflow's own job never does.
+    """
+    others = {one.queue: one.others for one in waiting}
+    found = {one.queue: one.ready + one.delayed - others.get(one.queue, 0) for one in counts
+             if one.queue not in served}
+    return {queue: jobs for queue, jobs in found.items() if jobs > 0}
+
+
+def without_sleepers(counts: Iterable[QueueCounts], asleep: int, waiting: Iterable[WaitingCount]) -> list[QueueCounts]:
+    """Subtract sleeping jobs from the counts, and also workflow steps, which may be waiting for them.
+
+    No store counts sleeping jobs by queue, so their total is deducted from the delayed jobs. Ready jobs always count.
+    """
+    others = {one.queue: one.others for one in waiting}
+    found: list[QueueCounts] = []
+    for one in counts:
+        delayed = max(0, one.delayed - others.get(one.queue, 0))
+        found.append(one._replace(delayed=max(0, delayed - asleep)))
+        asleep = max(0, asleep - delayed)
+    return found
+
+
+def stats_of(counts: Iterable[QueueCounts]) -> QueueStats:
+    """Sum the store's counts of one or more queues into QueueStats. Cancelled jobs are not counted."""
+    pending = processing = failed = completed = 0
+    for queue in counts:
+        pending += queue.delayed + queue.ready
+        processing += queue.assigned + queue.running
+        failed += queue.failed
+        completed += queue.completed
+    return QueueStats(pending + processing + failed + completed, pending, processing, failed, completed)
+
+
+def judge(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS, *, stuck: bool = False) -> Status:
+    """Return the status by the number of failed jobs. The backlog is ignored, as a large one may be normal.
+
+    With `stuck` (jobs wait that no live node can run), the status is at least `warning`.
+    """
+    for alert in alerts(stats, thresholds):
+        if alert.kind == "failed":
+            return alert.status
+    return "warning" if stuck else "healthy"
+
+
+def health_of(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS) -> QueueHealth:
+    """Return the status together with its counts."""
+    return QueueHealth(judge(stats, thresholds), stats)
+
+
+def alerts(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS) -> tuple[Alert, ...]:
+    """Return a HealthChecker's alerts: at most one each for failed jobs, backlog and processing."""
+    found: list[Alert] = []
+    if thresholds.failed_critical is not None and stats.failed_jobs > thresholds.failed_critical:
+        found.append(Alert("failed", stats.failed_jobs, thresholds.failed_critical, "critical"))
+    elif thresholds.failed_warning is not None and stats.failed_jobs > thresholds.failed_warning:
+        found.append(Alert("failed", stats.failed_jobs, thresholds.failed_warning, "warning"))
+    if thresholds.pending is not None and stats.pending_jobs > thresholds.pending:
+        found.append(Alert("backlog", stats.pending_jobs, thresholds.pending, "warning"))
+    if thresholds.processing is not None and stats.processing_jobs > thresholds.processing:
+        found.append(Alert("processing", stats.processing_jobs, thresholds.processing, "warning"))
+    return tuple(found)

@@ -1,1 +1,0 @@
-"""What a node decides about the jobs that it runs."""

@@ -1,0 +1,1 @@
+"""Rules that all stores share: ordering, time, retention and encryption."""

@@ -1,0 +1,87 @@
+"""Job ids that encode membership in a workflow's step or in a batch.
+
+A batch's ids are sequential. Each has 32 hex digits: 12 for milliseconds since 1970, an `f`, 15 random ones, and 4 for
+the job's position. The first 28 are the batch's head. No UUID or other generated id has an `f` as its 13th digit.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+PACK_PLACES: Final = 4_096
+"""The maximum number of jobs in a batch."""
+COUNTS: Final = "f"
+"""The 13th digit of a sequential id."""
+HEAD: Final = "*"
+"""The suffix that turns a head into a batch's id. No job's id contains it."""
+_HEAD_DIGITS: Final = 28
+_COUNTING: Final = re.compile(r"[0-9a-f]{12}f[0-9a-f]{15}0[0-9a-f]{3}")
+_HEX: Final = "0123456789abcdef"
+_LAST_TWO: Final = tuple(high + low for high in _HEX for low in _HEX)
+
+MEMBER: Final = "~"
+"""The separator in the ids of a workflow's jobs, `FLOW~step` or `FLOW~step~17`. Users' ids can't contain it."""
+LONE: Final = -1
+"""The index of a step's only job, whose id has no index."""
+FLOW_NAME: Final = "~workflow"
+"""The name of the job that represents a workflow. Users' job names can't start with `~`."""
+EVENT_NAME: Final = "callboard.event"
+"""The job name of a workflow step that waits for an event."""
+
+
+def flow_of(job_id: str) -> str:
+    """Return the id of a job's workflow, or the job's own id if it is not a member of one."""
+    return job_id.partition(MEMBER)[0]
+
+
+def within(flow_id: str, job_id: str) -> str:
+    """Translate the id of a workflow, step or job to its counterpart in the workflow `flow_id`."""
+    return flow_id + job_id.removeprefix(flow_of(job_id))
+
+
+def is_member(job_id: str) -> bool:
+    """Return True if the job belongs to a workflow."""
+    return MEMBER in job_id
+
+
+def step_of(job_id: str) -> tuple[str, int]:
+    """Return the id of a member's step, and the job's index in it or LONE."""
+    step_id, _, number = job_id.rpartition(MEMBER)
+    return (step_id, int(number)) if MEMBER in step_id and number.isdecimal() else (job_id, LONE)
+
+
+def id_in_step(step_id: str, place: int) -> str:
+    """Return the id of a step's job."""
+    return step_id if place == LONE else f"{step_id}{MEMBER}{place}"
+
+
+def split_id(job_id: str) -> tuple[str, int] | None:
+    """Return the id of the batch that may hold a job, and its position there; None if the id is not sequential.
+
+    A single-job batch stored under the job's full id takes precedence.
+    """
+    if _COUNTING.fullmatch(job_id) is None:
+        return None
+    return job_id[:_HEAD_DIGITS] + HEAD, int(job_id[_HEAD_DIGITS:], 16)
+
+
+def id_at(pack_id: str, place: int) -> str:
+    """Return the id of a batch's job."""
+    return f"{pack_id[:-1]}{place:04x}" if pack_id.endswith(HEAD) else pack_id
+
+
+def id_after(job_id: str, offset: int) -> str:
+    """Return the id that comes `offset` after a sequential id."""
+    return f"{job_id[:_HEAD_DIGITS]}{int(job_id[_HEAD_DIGITS:], 16) + offset:04x}" if offset else job_id
+
+
+def ids_from(job_id: str, jobs: int) -> list[str]:
+    """Return `jobs` sequential ids, starting with this one."""
+    if jobs == 1:
+        return [job_id]
+    first, ids = int(job_id[_HEAD_DIGITS:], 16), list[str]()
+    for at in range(first & ~0xFF, first + jobs, 0x100):  # concatenation is five times faster than formatting
+        begin = f"{job_id[:_HEAD_DIGITS]}{at >> 8:02x}"
+        ids += [begin + end for end in _LAST_TWO[max(first - at, 0) : first + jobs - at]]
+    return ids

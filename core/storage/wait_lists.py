@@ -1,0 +1,48 @@
+"""Wait lists. Each waiting job has a position in exactly one list, whose name says what it waits for.
+
+| list | state | waits for | position |
+|---|---|---|---|
+| `QUEUE` | ready | a slot | its rank |
+| `/alone QUEUE` | ready | a node that holds nothing else | its rank |
+| `/later` | delayed | its time | when it is due |
+| `/shelf QUEUE NAME MARK` | delayed | a node that knows it | its push |
+| `/wait gate …` | waiting | its keys, or its tenant's turn: `core/limits/wait_lists.py` | priority, then time |
+| `/wait job flow QUEUE` | waiting | its steps: it is a workflow's own job | its push |
+| `/wait job step QUEUE` | waiting | the steps before it | its push |
+
+Queue names have no spaces and never start with `/`. The kind comes first in a name, so all lists of one kind or state
+form one index range. Jobs with equal positions keep their push order.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from callboard.core.records import JobState
+
+ALONE: Final = "/alone "
+LATER: Final = "/later"
+SHELF: Final = "/shelf "
+WAITING: Final = "/wait "
+FOR_GATE: Final = "/wait gate "
+FOR_JOBS: Final = "/wait job "
+FLOW: Final = "/wait job flow "
+STEP: Final = "/wait job step "
+GATE_LATER: Final = "/wait gate later"
+"""The list of jobs that will request admission later. The position is the time from which they may."""
+
+
+def span_of(prefix: str) -> tuple[str, str]:
+    """Return the half-open range of list names with this prefix, which must end with a space."""
+    return prefix, prefix[:-1] + "!"
+
+
+SPANS: Final = {JobState.DELAYED: (LATER, WAITING), JobState.WAITING: span_of(WAITING)}
+"""The name ranges of the two states whose lists mix jobs of all queues."""
+
+
+def state_in(line: str) -> JobState:
+    """Return the state of the jobs in a list."""
+    if not line.startswith("/") or line.startswith(ALONE):
+        return JobState.READY
+    return JobState.WAITING if line.startswith(WAITING) else JobState.DELAYED

@@ -1,0 +1,47 @@
+"""Modules can still be imported by the paths that they had before 1.0."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import callboard
+from callboard.celery.exception_data import from_data
+from callboard.moved_modules import moves
+
+PROGRAM = """
+from callboard.core.defining.hooks import Push
+from callboard.core.watching import health
+from callboard.jobviews import JobView
+import callboard
+assert (Push, health.QueueStats, JobView) == (callboard.Push, callboard.QueueStats, callboard.JobView)
+from callboard.core.notes.values import KvEntry, Note
+assert Note is KvEntry
+"""
+
+
+def exists(module):
+    path = Path(callboard.__file__).parents[1].joinpath(*module.split("."))
+    return path.with_suffix(".py").is_file() or (path / "__init__.py").is_file()
+
+
+def test_an_old_path_gives_the_same_classes_and_warns_at_the_import():
+    done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=True, timeout=60)
+    assert "<string>:4: DeprecationWarning: callboard.jobviews has moved to callboard.reads.jobs" in done.stderr
+
+
+def test_each_old_path_is_free_and_leads_to_a_module():
+    assert [old for old, (new, _) in moves().items() if exists(old) or not exists(new)] == []
+
+
+def test_an_unknown_module_is_still_missing():
+    with pytest.raises(ModuleNotFoundError):
+        import callboard.nothing  # noqa: F401, PLC0415
+
+
+def test_a_time_limit_that_an_earlier_version_stored_for_a_celery_task_keeps_its_class():
+    stored = {"exc_type": "TimeLimitExceeded", "exc_module": "callboard.celery.timelimits", "exc_message": [5]}
+    assert isinstance(from_data(stored), callboard.TimeLimitExceeded)
