@@ -39,7 +39,7 @@ _END_S: Final = 10.0
 
 
 class SpawnHost(HostBase):
-    """`callboard.core.ports.ExecutorHost` for all systems: see Hosting."""
+    """`callboard.core.ports.ExecutorHost` for all systems: see `HostBase`."""
 
     def __init__(self, app: tuple[str, ...], kind: Kind, options: ExecutorOptions, clock: Clock) -> None:
         """Create the host without starting anything. Raises UnknownOption for an unknown kind."""
