@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import warnings
+from functools import cache
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from typing import TYPE_CHECKING, Any, cast
@@ -11,6 +12,7 @@ if TYPE_CHECKING:
     from types import ModuleType
 
 
+@cache
 def moves() -> dict[str, tuple[str, dict[str, str]]]:
     """Return the current path of each moved module and the new names of its classes, by its old path."""
     from callboard.backends.resources import files  # noqa: PLC0415 - only needed for an import that would fail
