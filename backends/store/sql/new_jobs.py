@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.records import NewBatch
-from callboard.core.storage.batches import join_pieces, options_of, pack_options, shared_of
+from callboard.core.records import NewBatch, NewJob
+from callboard.core.storage.batches import SHARED, join_pieces, options_of, pack_options, shared_of
 from callboard.core.storage.ids import HEAD
 from callboard.core.storage.placement import pushed_due_ms, pushed_expiry_ms, pushed_spot, waits_for_others
 from callboard.core.storage.wait_lists import state_in
@@ -14,7 +15,7 @@ from callboard.core.storage.wait_lists import state_in
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from callboard.core.records import JobState, NewJob
+    from callboard.core.records import JobState
     from callboard.core.storage.placement import Spot
 
 OWN: Final = 4
@@ -75,9 +76,29 @@ def rows_of(parts: Sequence[NewJob | NewBatch], now_ms: int, aging_s: Mapping[st
     return groups
 
 
-def lone_row(job: NewJob, now_ms: int, aging_s: float) -> Alike:
-    """Convert a single job to a row."""
-    return _group(job, ((job.id, job.unique, job.body, 1),), now_ms, aging_s)
+class LoneRow(NamedTuple):
+    """The stored values that single jobs with the same options share. Times are offsets from the push.
+
+    Attributes:
+        due_ms: None for a job that awaits admission.
+    """
+
+    line: str
+    place: int
+    due_ms: int | None
+    state: JobState
+    options: bytes
+
+
+@lru_cache(maxsize=1024)
+def lone_row(shared: tuple[Any, ...], aging_s: float) -> LoneRow | None:
+    """Return the row for `shared_of` a job outside workflows, or None if the job needs more than a wait list."""
+    job = NewJob(id="", body=b"", **dict(zip(SHARED, shared, strict=True)))
+    if job.expires_s is not None or waits_for_others(job):
+        return None
+    line, place = pushed_spot(job, 0, aging_s)
+    return LoneRow(line, place, None if job.gate is not None else pushed_due_ms(job, 0), state_in(line),
+                   pack_options(options_of(job)))
 
 
 def _alike(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:

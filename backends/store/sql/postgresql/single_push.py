@@ -6,23 +6,25 @@ queue; direct dispatch; another database; a snapshot that may be stale.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
-from callboard.backends.store.sql.duplicate_ids import heads_of
 from callboard.backends.store.sql.new_jobs import lone_row
 from callboard.backends.store.sql.versions import SCHEMA_VERSION
 from callboard.core.leader.direct_dispatch import may_be_given
 from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.records import JobState
+from callboard.core.storage.batches import shared_of
+from callboard.core.storage.ids import split_id
 from callboard.core.storage.placement import waits_for_others
 
 if TYPE_CHECKING:
+    from callboard.backends.store.sql.new_jobs import LoneRow
     from callboard.core.records import NewJob
 
 
 def is_plain(job: NewJob) -> bool:
     """Return whether the statement writes all that the job needs: it has no rows for unique keys, expiry or batches."""
-    return job.unique is None and job.expires_s is None and not waits_for_others(job) and not heads_of((job.id,))
+    return job.unique is None and job.expires_s is None and not waits_for_others(job) and split_id(job.id) is None
 
 
 def is_refused(job: NewJob, aging_ms: int | None, max_depth: int | None, order: str | None) -> bool:
@@ -50,9 +52,9 @@ def values_of(job: NewJob, store_id: str, aging_s: float, most: int | None, now_
         now_ms: The time, or None for the server's.
         channel: The channel that a caller's commit notifies, or None in the store's own transaction.
     """
-    row = lone_row(job, 0, aging_s)
+    row = cast("LoneRow", lone_row(shared_of(job), aging_s))
     ready = row.state is JobState.READY
     by_order = channel is None and may_be_given((job,))
-    return (job.queue, job.name, job.priority, row.common.due_ms, row.common.options, job.id, job.body, int(not ready),
-            int(ready), store_id, SCHEMA_VERSION, *row.spot, most, job.gate, now_ms, int(by_order), channel,
+    return (job.queue, job.name, job.priority, row.due_ms or 0, row.options, job.id, job.body, int(not ready),
+            int(ready), store_id, SCHEMA_VERSION, row.line, row.place, most, job.gate, now_ms, int(by_order), channel,
             None if channel is None else f":{topic_of(job)}")
