@@ -16,6 +16,7 @@ from storeplaces import redis_place, rigs
 
 from callboard.backends.store.redis import producer
 from callboard.core.errors import QueueFull
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.records import Backoff, QueueLimits
 
 if TYPE_CHECKING:
@@ -32,6 +33,12 @@ JOBS = {
                              "backoff": Backoff(1.0, 2.0, 60.0, 0.5), "result_ttl_s": 0.0},
     "with a body apart": {"body": bytes(2_000)},
     "at most once": {"priority": 100, "at_most_once": True},
+}
+LIMITED = {
+    "a key": KeySpec("q", ("k",)),
+    "a tenant and two keys": KeySpec("q", ("k", "l"), tenant=Tenant("t")),
+    "a serial key": KeySpec("q", ("s",), serial="s"),
+    "nothing to wait for": KeySpec("q"),
 }
 
 
@@ -156,6 +163,29 @@ def test_both_ways_write_the_same(place: str, new: NewJob, tmp_path: Path, admin
             prepare(rig)
             rig.clock.advance(0.25)
             seen.append((pushed(rig, new), everything(rig, admin)))
+        assert seen[0] == seen[1]
+
+
+@pytest.mark.parametrize("place", PLACES)
+@pytest.mark.parametrize("spec", LIMITED.values(), ids=LIMITED)
+def test_both_ways_write_the_same_for_a_job_with_keys(place, spec, tmp_path, admin, monkeypatch):
+    new = replace(job("a"), gate=pack_about(spec), priority=3)
+    test_both_ways_write_the_same(place, new, tmp_path, admin, monkeypatch)
+
+
+def test_a_job_with_a_key_notifies_the_leader_and_is_not_given_away(tmp_path, admin, monkeypatch):
+    with both_ways(tmp_path, monkeypatch, quick=True) as ways:
+        seen = []
+        for rig in ways:
+            emptied(rig)
+            session = rig.node()
+            with standing.hearing(rig, session), admin.pubsub(ignore_subscribe_messages=True) as topics:
+                standing.leave(rig, session)
+                topics.subscribe(rig.store._key.removesuffix(b"store") + b"bell:flows")
+                topics.get_message(timeout=WAIT_S)
+                receipts = [pushed(rig, job(name, gate=pack_about(LIMITED["a key"]))) for name in "ab"]
+                assert topics.get_message(timeout=WAIT_S) is not None
+                seen.append((receipts, everything(rig, admin)))
         assert seen[0] == seen[1]
 
 

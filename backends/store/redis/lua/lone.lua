@@ -1,17 +1,19 @@
 -- needs only: quick
--- The fast path for one ready job without a key, a sequential id or other side effects. It writes the same bytes as
--- `push` for half the work. If `push` is needed, it returns 0 and writes nothing.
--- A: {store id, most jobs of a queue that may wait or run, aging in ms, queue, priority, name, options, result TTL}.
+-- The fast path for one job that is due, without a unique key, a sequential id or other side effects. It writes the same
+-- bytes as `push` for half the work. If `push` is needed, it returns 0 and writes nothing.
+-- A: {store id, most jobs of a queue that may wait or run, aging in ms, queue, priority, name, options, result TTL}, and
+-- for a job that awaits admission its key spec, wait list and position relative to now.
 -- ARGV[3]: the job's id. ARGV[4]: its body.
 -- Returns the store's write count, negated if the leader was notified.
 local NAME, ID, BODY = A[4], ARGV[3], ARGV[4]
 local q = CALL('HMGET', P .. 'q:' .. NAME, 'aging', 'depth', 'idle', 'paused', 'order')
-local line = P .. 'waits:' .. NAME
+local GATE, LIST = A[9], A[10]
+local line = P .. (GATE and 'asks:' or 'waits:') .. NAME
 -- A queue with a job or a dispatch rule is already registered.
 if CALL('ZCARD', line) == 0 and not q[5] and CALL('SISMEMBER', P .. 'queues', NAME) == 0 then return 0 end
 -- the total bounds each queue
 local counts = q[2] or CALL('HLEN', P .. 'packs') + (tonumber(STORE[8] or '') or 0) >= A[2]
-local rings = STORE[5] == '1' and q[3] ~= '0' and q[4] ~= '1'  -- the leader waits, and saw the queue empty
+local rings = STORE[5] == '1' and q[3] ~= '0' and q[4] ~= '1' and not GATE  -- the leader waits, and saw the queue empty
 if counts then
   -- with: lines
   local waiting, held = jobs_in(NAME, READY, DELAYED, WAITING), CALL('HMGET', P .. 'q:' .. NAME, 'assigned', 'running')
@@ -31,15 +33,32 @@ end
 local pack, apart = (tonumber(STORE[4]) or 0) + 1, #BODY > INLINE_MAX
 local number = format('%014d', pack)
 local run = number .. '00000001' .. ID
-local data = cmsgpack.pack({pack, 0, 1, NAME, A[6], A[5], NOW, NOW, 0, '', false, A[7], '', apart and #BODY or BODY})
+local data = cmsgpack.pack({pack, 0, 1, NAME, A[6], A[5], GATE and 0 or NOW, NOW, 0, '', GATE or false, A[7], LIST or '',
+  apart and #BODY or BODY})
 
 -- Only the first write may fail: if memory is full, or `bodies` is not a hash.
+if GATE then  -- these fail for a key of another type
+  CALL('ZCARD', P .. 'waits')
+  CALL('ZCARD', P .. 'waits:' .. LIST)
+  CALL('ZCARD', P .. 'told')
+end
 if apart then
   if CALL('HEXISTS', P .. 'packs', ID) == 1 then return 0 end
   CALL('HSET', P .. 'bodies', number .. '0000', BODY)
 end
 if CALL('HSETNX', P .. 'packs', ID, data) == 0 then return 0 end
 local writes, ref = format(WHOLE_NUMBER, WRITES + 1), format('%d', pack)
+if GATE then  -- as `line_up` and `put_news` in `insert`
+  local n, place = (tonumber(STORE[9]) or 0) + 1, format('%.0f', NOW + A[11])
+  local news = format('%.0f', n)
+  CALL('HSET', KEYS[1], 'writes', writes, 'ref', ref, 'news', news)
+  CALL('ZADD', P .. 'waits', '0', LIST)
+  CALL('ZADD', P .. 'waits:' .. LIST, place, run)
+  CALL('ZADD', line, '0', run)
+  CALL('ZADD', P .. 'told', news, cmsgpack.pack({n, '~', WAITING, '1 ' .. place .. ' ' .. LIST}))
+  CALL('PUBLISH', P .. 'bell:flows', '')
+  return WRITES + 1
+end
 if to then
   CALL('HSET', KEYS[1], 'writes', writes, 'ref', ref, 'hand', to.named)
   local told = give_away(CALL, to, NAME, run, data, BODY, A[8])

@@ -9,7 +9,8 @@ local P = cut(KEYS[1], 1, -6)
 local A = cmsgpack.unpack(ARGV[1])
 local DELAYED, READY, WAITING = 0, 1, 8
 
-local STORE = CALL('HMGET', KEYS[1], 'id', 'writes', 'epoch', 'ref', 'waiting', 'hand', 'noted', 'packed')  -- 5, 6: as in `base`
+local STORE = CALL('HMGET', KEYS[1], 'id', 'writes', 'epoch', 'ref', 'waiting', 'hand', 'noted', 'packed',
+  'news')  -- 5, 6: as in `base`
 local WRITES, EPOCH, HAND = tonumber(STORE[2]) or 0, tonumber(STORE[3]) or 0, tonumber(STORE[6]) or 0
 if STORE[1] ~= A[1] or not (WRITES >= tonumber(ARGV[2]) and WRITES < 2 ^ 53 and EPOCH >= 0 and EPOCH < 2 ^ 62
   and HAND >= 0 and HAND * HAND_PLACES < 2 ^ 63) then return 0 end
