@@ -70,7 +70,10 @@ def test_a_later_step_is_fenced_and_expects_its_page(days, monkeypatch, jobs):
     job = days.rig.take(days.session)[-1]
     own, late = StepMemory(job.id, job.token), StepMemory(job.id, job.token)
     with jobs_come_from(days.rig.store):
-        write(own, "first")
+        with monkeypatch.context() as patch:
+            if days.rig.place.name == "postgresql" and jobs == 1:
+                patch.delattr(KvPart, "note")
+            write(own, "first")
         late.read()
         with monkeypatch.context() as patch:
             if days.rig.place.name == "postgresql":
@@ -104,3 +107,21 @@ def test_a_child_that_waits_for_the_same_event_is_woken_too(days):
     days.queue.send(job_id, "go", 7)
     days.work()
     assert [days.result(one) for one in (job_id, days.queue.children(job_id)[0].id)] == [7, 7]
+
+
+def test_a_first_step_is_deleted_with_its_job(days):
+    rig = days.rig
+    ids = [days.queue.push(export.bind()) for _ in range(8)]
+    jobs = rig.run(days.session, len(ids))
+    with jobs_come_from(rig.store):
+        for job in jobs:
+            memory = StepMemory(job.id, job.token)
+            memory.read()
+            memory.add("first", b"\x01")
+            memory.write()
+    rig.store.finish(days.session, [Outcome(job.held, OutcomeKind.COMPLETED) for job in jobs])
+    for job_id in ids:
+        assert (rig.record(job_id).attempts, list(read_memory(rig.store, job_id))) == (1, ["first"])
+    rig.clock.advance(1)
+    rig.store.prune_finished()
+    assert rig.store.notes([], lengths_of=STEP).lengths == {}

@@ -35,7 +35,7 @@ from callboard.core.storage.ids import flow_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
-    from callboard.core.kv.values import KvEntry
+    from callboard.core.kv.values import KvEntry, WriteResult
     from callboard.core.ports import JobStore
     from callboard.core.records import Token
 
@@ -55,6 +55,12 @@ def jobs_come_from(store: JobStore) -> Generator[None]:
 def store_of_jobs() -> JobStore:
     """Return the store that this process's jobs come from."""
     return _own[-1] if _own else providers.default_store()
+
+
+def _commit(changes: Sequence[Change]) -> WriteResult:
+    from callboard.backends.executors.durable.group_commit import group_commit  # noqa: PLC0415 - most children run no steps
+
+    return group_commit.write(store_of_jobs(), changes)
 
 
 def _is_large(name: str, data: bytes) -> bool:
@@ -224,7 +230,7 @@ class StepMemory:
         change = Change(puts, [Expect(STEP, page_id(job_id, last), self._version)], run=self.run,
                         moves=tuple(one for one in also if isinstance(one, Move)), rings=(TOPIC,) * begins_saga)
         unwatched = Change(expects=[Expect(STEP, watched_id(job_id), ABSENT)])
-        noted = store_of_jobs().note([change, unwatched], durable=True)
+        noted = _commit([change, unwatched])
         if not noted.done[1]:
             store_of_jobs().ring(f"job-{job_id}")
         if noted.done[0]:

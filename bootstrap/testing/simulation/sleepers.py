@@ -53,9 +53,10 @@ class _Killed(Exception):
 class _Far:
     """A store proxy that turns each method call into a blocking simulated call."""
 
-    def __init__(self, world: World, process: Process, server: Server, store: object,
+    def __init__(self, world: World, process: Process, server: Server, store: JobStore,
                  alive: Callable[[], bool] = lambda: True) -> None:
         self._world, self._process, self._server, self._store, self._alive = world, process, server, store, alive
+        self.characteristics = store.characteristics
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         def ask(*args: Any, **more: Any) -> Any:
@@ -119,7 +120,7 @@ def _end_of(node: NodeContext, job: TakenJob) -> RunEnd:
 class Senders:
     """Two senders for each event, with different values. They try to send while the job is running."""
 
-    def __init__(self, world: World, process: Process, server: Server, store: object, rows: Mapping[str, Seen],
+    def __init__(self, world: World, process: Process, server: Server, store: JobStore, rows: Mapping[str, Seen],
                  checks: SleeperChecks) -> None:
         self._world, self._process, self._rows, self._checks = world, process, rows, checks
         self._store = cast("JobStore", _Far(world, process, server, store))

@@ -31,16 +31,40 @@ WHERE g.id = t.id AND g.kind || '' = t.kind
 -- name: drop
 DELETE FROM callboard_notes WHERE kind || '' = ? AND id {texts ?}
 
--- See single_write.py. The page exists, so its job is already flagged. The lock holds the job in place until commit.
--- name: update_step
+-- See single_write.py. Ranges are locked in key order, and hold their jobs in place until the commit. A first page also
+-- flags its job, which is a batch of one. If that page was written meanwhile, its INSERT fails the transaction.
+-- name: write_steps
 WITH run AS MATERIALIZED (
-    SELECT x.pack FROM {part by_ids} {within callboard_hands h j.pack} CROSS JOIN LATERAL (
-        SELECT pack FROM callboard_hands WHERE pack = h.pack AND till = h.till AND first <= j.place
-            AND epoch = ?2::bigint AND hand = ?3::bigint AND taken_ms IS NOT NULL {lock}) AS x
-    WHERE j.place = ?4::bigint)
-UPDATE callboard_notes SET version = ?10::bigint, data = ?7::bytea,
-    place = coalesce(?11::bigint, (extract(epoch FROM clock_timestamp()) * 1000)::bigint)
-WHERE id = ?5::text AND kind || '' = 'step' AND line || '' = ?9::text AND version = ?6::bigint
-    AND EXISTS (SELECT 1 FROM run)
-    AND EXISTS (SELECT 1 FROM callboard_store s WHERE s.one = 1 AND s.store_id = ?12::text AND s.schema_version <= ?13::bigint)
-RETURNING place, (SELECT o.version FROM callboard_notes o WHERE o.id = ?8::text AND o.kind || '' = 'step')
+    SELECT k.* FROM (
+        SELECT j.*, h.till FROM (
+            SELECT t.*, p.pack, p.due_ms
+            FROM unnest(?1::text[], ?2::text[], ?3::bigint[], ?4::bigint[], ?5::bigint[], ?6::text[], ?7::bigint[],
+                ?8::bytea[], ?9::text[]) AS t (job_id, pack_id, place, epoch, hand, page, version, data, other)
+            {beside callboard_packs p id = t.pack_id}) AS j
+        {within callboard_hands h j.pack} ORDER BY j.pack, h.till) AS k
+    CROSS JOIN LATERAL (
+        SELECT 1 FROM callboard_hands WHERE pack = k.pack AND till = k.till AND first <= k.place
+            AND epoch = k.epoch AND hand = k.hand AND taken_ms IS NOT NULL {lock}) AS x),
+fit AS MATERIALIZED (
+    SELECT * FROM run r WHERE r.version = coalesce(
+        (SELECT n.version FROM callboard_notes n WHERE n.id = r.page AND n.kind || '' = 'step' {lock}), 0)),
+sure AS MATERIALIZED (
+    SELECT fit.*, (SELECT coalesce(?11::bigint, (extract(epoch FROM clock_timestamp()) * 1000)::bigint)) AS now_ms
+    FROM fit WHERE (SELECT count(*) FROM fit) = cardinality(?1::text[]) AND EXISTS (
+        SELECT 1 FROM callboard_store s WHERE s.one = 1 AND s.store_id = ?12::text AND s.schema_version <= ?13::bigint)),
+rewritten AS (
+    INSERT INTO callboard_notes (kind, id, version, line, place, data)
+    SELECT 'step', page, ?10::bigint, job_id, now_ms, data FROM sure WHERE version <> 0
+    ON CONFLICT (id, kind) DO UPDATE SET
+        version = excluded.version, line = excluded.line, place = excluded.place, data = excluded.data),
+begun AS (
+    INSERT INTO callboard_notes (kind, id, version, line, place, data)
+    SELECT 'step', page, ?10::bigint, job_id, now_ms, data FROM sure WHERE version = 0),
+flagged AS (
+    INSERT INTO callboard_lives (pack, place, due_ms, flags) SELECT pack, 0, due_ms, 4 FROM sure WHERE version = 0
+    ON CONFLICT (pack, place) DO UPDATE SET flags = callboard_lives.flags | 4),
+not_plain AS (
+    UPDATE callboard_hands SET plain = 0
+    WHERE pack = ANY (ARRAY(SELECT pack FROM sure WHERE version = 0)) AND (plain = 1) IS TRUE
+        AND EXISTS (SELECT 1 FROM sure WHERE version = 0))
+SELECT job_id, now_ms, (SELECT o.version FROM callboard_notes o WHERE o.id = other AND o.kind || '' = 'step') FROM sure
