@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, NoReturn
 
@@ -113,6 +114,7 @@ def _before_host(rest: str) -> tuple[str, str]:
     return (rest[:end], rest[end + 1:]) if end >= 0 else ("", rest)
 
 
+@lru_cache(maxsize=16)  # a job asks at each of its calls to the store
 def service_of(url: str, what: Literal["store", "cluster"]) -> Service:
     """Validate a store's or cluster backend's address, and return its service.
 

@@ -203,7 +203,10 @@ def returned_by(function: Any) -> Any:
     try:
         if not hasattr(plain, "__globals__"):  # a callable object
             plain = inspect.unwrap(type(plain).__call__)
-        found = _read(plain.__annotations__["return"], plain.__globals__)  # parameters' annotations may be unreadable
+        written = plain.__annotations__["return"]  # parameters' annotations may be unreadable
+        if isinstance(written, str) and written in KNOWN:  # each step asks, and evaluating is slow
+            return None
+        found = _read(written, plain.__globals__)
         return found if is_non_plain(found) else None
     except Exception:  # noqa: BLE001 - such as a name imported only for type checkers
         return None
