@@ -54,6 +54,10 @@ class Root(IntEnum):
     GONE = 4
 
 
+_STATES: Final = frozenset(map(int, At))
+_ROOT_STATES: Final = frozenset(map(int, Root))
+
+
 @dataclass(slots=True)
 class StepPlan:
     """One step of a plan.
@@ -93,7 +97,7 @@ class StepPlan:
 
     def count(self, *places: At) -> int:
         """Count the jobs in these states."""
-        return sum(self.jobs.count(at) for at in places)
+        return sum(map(self.jobs.count, places))
 
     def places(self, *which: At) -> Iterator[int]:
         """Yield the indexes of the jobs in these states."""
@@ -167,7 +171,7 @@ def unpack_steps(found: object, before: Sequence[StepPlan] = ()) -> list[StepPla
 def _unpack_step(found: Any) -> StepPlan:
     match found:
         case [str(name), list(after), bool(always), bool(many), float() | int() as delay_s, int(count), int(at),
-              *more] if 0 <= count <= JOBS_EVER_MAX and at in set(At):
+              *more] if 0 <= count <= JOBS_EVER_MAX and at in _STATES:
             jobs = bytearray([at]) * count
             return _with_more(StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), jobs), more)
         case _:
@@ -200,7 +204,7 @@ def encode_plan(plan: FlowPlan) -> bytes:
 def decode_plan(data: bytes) -> FlowPlan:
     """Decode a plan. Raises CodecError if it is malformed."""
     match decode(data, max_bytes=PLAN_MAX_BYTES):
-        case [1, int(root), list(steps)] if root in set(Root):
+        case [1, int(root), list(steps)] if root in _ROOT_STATES:
             return FlowPlan(_checked([_decode_step(one) for one in steps]), Root(root))
         case _:
             raise CodecError("not a workflow's plan")
@@ -209,7 +213,7 @@ def decode_plan(data: bytes) -> FlowPlan:
 def _decode_step(found: Any) -> StepPlan:
     match found:
         case [str(name), list(after), bool(always), bool(many), float() | int() as delay_s, bytes(jobs), *more] if (
-                set(jobs) <= set(At)):
+                _STATES.issuperset(jobs)):
             step = StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), bytearray(jobs))
             return _with_more(step, more)
         case _:

@@ -81,10 +81,9 @@ def move_of(row: FlowRow, news: Sequence[JobChange], limit: int, *, more: bool =
         _hear(plan, one)
     found = () if states is None else _compare(plan, row, states)
     rerun.after_retries(plan, failed)
-    heard = tuple(one.n for one in news)
-    keep = tuple((one.n, one.job_id) for one in news if one.state is JobState.COMPLETED and is_member(one.job_id))
     move = Mover(row, plan, limit, more=more, looked=states is not None, fit=fit).move()
-    return move._replace(heard=heard, keep=keep, found=found, rests=move.rests or states is not None)
+    return move._replace(heard=tuple(one.n for one in news), keep=_kept(news), found=found,
+                         rests=move.rests or states is not None)
 
 
 def moves_of(found: FlowChanges, states: Mapping[str, JobState], limit: int, least: int = 1,
@@ -100,13 +99,36 @@ def moves_of(found: FlowChanges, states: Mapping[str, JobState], limit: int, lea
     """
     news, left = flows_of(found.news), limit
     moves: list[FlowMove] = []
+    decided: dict[object, FlowMove] = {}  # a backlog has many workflows at the same point of the same plan
     for row in found.flows:
-        looks = row.flow in found.looks and row.flow not in news
-        move = move_of(row, news.get(row.flow, ()), max(least, left), more=found.more, states=states if looks else None,
-                       fit=fit)
+        own, looks = news.get(row.flow, ()), row.flow in found.looks and row.flow not in news
+        case = looks, row.plan, row.body, *[(one.job_id[len(row.flow):], one.state, one.data) for one in own]
+        if (alike := decided.get(case)) is not None and len(alike.begin) < max(least, left):
+            move = _repeated(alike, row, own)
+        else:
+            move = move_of(row, own, max(least, left), more=found.more, states=states if looks else None, fit=fit)
+            if not looks and _only_goes_on(move):
+                decided[case] = move
         left -= len(move.begin) + len(move.retry) + len(move.cancel) + len(move.anew)
         moves.append(move)
     return moves
+
+
+def _only_goes_on(move: FlowMove) -> bool:
+    """Return True if an update depends neither on its workflow's id nor on the limit: it begins jobs, or concludes."""
+    return not (move.plan is None or move.look_s == AGAIN_S or move.stop or move.error or move.retry or move.cancel
+                or move.anew or move.asks)
+
+
+def _repeated(move: FlowMove, row: FlowRow, news: Sequence[JobChange]) -> FlowMove:
+    """Return the same update for another workflow with the same plan and changes."""
+    begin = tuple([(row.flow + job_id[len(move.flow):], delay_s) for job_id, delay_s in move.begin])
+    return move._replace(flow=row.flow, version=row.version, heard=tuple([one.n for one in news]), keep=_kept(news),
+                         begin=begin)
+
+
+def _kept(news: Sequence[JobChange]) -> tuple[tuple[int, str], ...]:
+    return tuple([(one.n, one.job_id) for one in news if one.state is JobState.COMPLETED and is_member(one.job_id)])
 
 
 def all_to_look_at(found: FlowChanges) -> list[str]:
