@@ -75,6 +75,8 @@ def limit_of(keys: Mapping[str, KeyRow], key: str) -> KeyLimit:
     row = keys.get(key)
     if row is not None and row.limit is not None:
         return row.limit
+    if not keys:
+        return _ONE
     families = [one for one in keys.values() if one.limit is not None and one.key.endswith("*")
                 and key.startswith(one.key[:-1])]
     best = max(families, key=lambda one: len(one.key), default=None)
@@ -88,6 +90,7 @@ class Admission:
         """Load the stored state. `successors` enables prefetching, which needs nodes to wait on."""
         self.version = view.version
         self._keys = {row.key: row for row in view.keys}
+        self._prefixes = {row.key: row for row in view.keys if row.limit is not None and row.key.endswith("*")}
         self._spent = {row.key: RateWindow.unpack(row.spent) for row in view.keys if row.spent}
         self.stops = Stops(view.keys)
         self._changed: set[str] = set()
@@ -445,7 +448,7 @@ class Admission:
         """
         key = key_of_line(row.line)
         if row.id in self._claims or (key is not None and key != about.keys[0]):
-            keys = [one for one in about.keys if not timed or one in timed or limit_of(self._keys, one).rate]
+            keys = [one for one in about.keys if not timed or one in timed or self._limit(one).rate]
             self._claims.drop(row.id)
             self._claims.make(row.id, keys, row.place, line)
 
@@ -453,17 +456,22 @@ class Admission:
         """Return whether a queue is active. Until some node reports slots, all queues count as active."""
         return not self._slots or self._slots.get(queue, 0) > 0
 
+    def _limit(self, key: str) -> KeyLimit:
+        """Return `limit_of` without a search through all keys: each rate-limited key has a row."""
+        row = self._keys.get(key)
+        return limit_of(self._prefixes, key) if row is None or row.limit is None else row.limit
+
     def _room(self, key: str, now_ms: int) -> int:
         """Return how many more jobs may start under a key."""
-        limit, room = limit_of(self._keys, key), self._rate_room(key, now_ms)
+        limit, room = self._limit(key), self._rate_room(key, now_ms)
         return room if limit.running is None else min(room, limit.running - len(self._held.get(key, ())))
 
     def _has_rate(self, key: str) -> bool:
-        return limit_of(self._keys, key).rate is not None
+        return self._limit(key).rate is not None
 
     def _successors_max(self, key: str, now_ms: int) -> int:
         """Return a key's maximum successors: 0 while over its limit, and, to keep order, for a rate or limit of 1."""
-        running = limit_of(self._keys, key).running or 0
+        running = self._limit(key).running or 0
         fits = running > 1 and not self._has_rate(key) and self._rate_room(key, now_ms) > 0
         return running if self._has_nodes and fits and self._room(key, now_ms) >= 0 else 0
 
@@ -481,14 +489,14 @@ class Admission:
         if row.place & ASKS:  # it waited on a node without getting the key
             self._successors.want(key, 0)
             return
-        most = limit_of(self._keys, key).running if self._successors.wanted(key) else self._successors_max(key, now_ms)
+        most = self._limit(key).running if self._successors.wanted(key) else self._successors_max(key, now_ms)
         self._successors.ended(row.id, key, most or 0 if state is JobState.COMPLETED else 0, now_ms)
 
     def _rate_room(self, key: str, now_ms: int) -> int:
         """Return how many more starts a key's rate limit, throttling and stops allow."""
         if self.stops.all and self.stops.of(key, now_ms):
             return 0
-        limit, spent = limit_of(self._keys, key), self._spent.get(key)
+        limit, spent = self._limit(key), self._spent.get(key)
         room = limit.rate if spent is None else spent.room(limit, now_ms)
         return BATCH if room is None else room - len(self._pending.get(key, ()))
 
@@ -615,7 +623,7 @@ class Admission:
     def _count(self, row: LimitedRow, now_ms: int) -> None:
         """Count a job's pending start against its rate limits, as of now."""
         for key in about_of(row.about).keys if row.place & PENDING else ():
-            limit = limit_of(self._keys, key)
+            limit = self._limit(key)
             if _discard(self._pending, key, row.id) and limit.rate is not None:
                 self._spent.setdefault(key, RateWindow()).spend(limit, now_ms)
                 self._changed.add(key)

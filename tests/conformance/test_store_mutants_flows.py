@@ -97,6 +97,9 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
     "1: the end of a job is news": (flows.test_a_chord_runs_its_callback_once_all_parts_are_done, {
         "memory": replaced(table, "tells", lambda _id, was, _to, flow: was is None and flow),
         "sqlite": replaced(changes, "tells", lambda *_, **_more: False),
+        "redis": in_lua("finish", "if string.find(id, '~', 1, true) then", "if false then"),
+    }),
+    "1: a failure is news": (flows.test_what_waits_for_a_failed_step_begins_when_that_is_retried, {
         "redis": in_lua("change", "if of_flow(r.id, r.pack) and", "if false and"),
     }),
     "2: a late copy of a move changes nothing": (flows.test_a_late_copy_of_a_move_changes_nothing, {
@@ -130,11 +133,14 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
             "sqlite": replaced(producer, "flow_of", lambda _job_id: ""),
             "redis": in_lua("insert", "member and left_out", "false and left_out"),
         }),
+    "limits 2: a failure is news": (led(gates.test_a_failed_one_frees_its_key_and_asks_again_when_it_is_retried), {
+        "redis": in_lua("change", "if r.pack[11] and (", "if false and ("),
+    }),
     "limits 2: an end is news for who lets in": (
         led(gates.test_it_waits_until_it_is_let_in_and_frees_its_key_at_its_end), {
             "memory": replaced(table, "gate_tells", lambda *_: False),
             "sqlite": replaced(changes, "gate_tells", lambda *_: False),
-            "redis": in_lua("change", "if r.pack[11] and (", "if false and ("),
+            "redis": in_lua("finish", "if pack[11] then", "if false then"),
         }),
     "limits 4: a late copy of a step lets nobody in": (
         gates.test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by, {

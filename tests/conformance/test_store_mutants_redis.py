@@ -133,7 +133,7 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
     "a hand of another epoch": (
         in_lua("finish", " and hand[1] == EPOCHS[i]", ""), finishing.test_a_token_that_never_was_is_stale),
     "match by token only": (
-        in_lua("finish", "plain_hand(hands[i], run)", "hands[i] and plain_hand(hands[i], read_hand(hands[i])[7])"),
+        in_lua("finish", "alike_hand(hands[i], run)", "hands[i] and alike_hand(hands[i], read_hand(hands[i])[7])"),
         finishing.test_a_token_that_never_was_is_stale),
     "no epoch check": (
         in_lua("base", "tonumber(STORE[3]) == epoch", "true"),
@@ -209,7 +209,7 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
     "notes from before they began count": (
         in_lua("survey", "and known >= noted", "and known > 0"), changes.test_who_keeps_nothing_reads_all),
     "a plain finish overlooks a life": (
-        in_lua("finish", " and not lives[i]", ""), awaiting.check_each_end_rings),
+        in_lua("finish", "(lives[i] or hand[8] < 0)", "hand[8] < 0"), awaiting.check_each_end_rings),
     "the notes of a job stay behind": (
         in_lua("noting", "change[8] and change[8][3] and", "false and"),
         partial(lines.test_the_notes_of_a_run_go_with_its_job, how="pruned", said="meanwhile")),

@@ -97,6 +97,7 @@ def test_no_statement_reads_a_whole_table(connection):
     ("leader.ready", "waits_line"), ("bells.missed", "waits_line"), ("producer.known_ids", "packs_id"),
     ("cuts.leave_waits", "waits_pkey"), ("changes.complete_held", "hands_pkey"), ("board.ended_flows", "ends_pkey"),
     ("finding.hands", "hands_pkey"), ("leader.long_runs", "waits_line"), ("finding.rows_by_id", "packs_id"),
+    ("finding.tracked", "lives_pkey"), ("finding.new_waiters", "packs_id"), ("changes.count_attempt", "lives_pkey"),
 ])
 def test_each_hot_statement_goes_by_its_index(connection, name, index):
     used = {node.get("Index Name") for node in nodes(plan(connection, STATEMENTS[name]))}

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.records import JobState, OutcomeKind
 from callboard.core.storage.assignments import HAND_PLACES
 from callboard.core.storage.batches import join_pieces, place_of
+from callboard.core.storage.change_feed import GATE
 from callboard.core.storage.ids import MEMBER, PACK_PLACES
 from callboard.core.storage.ranges import EndedRange, rest_of
 
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 
 HandRow = tuple[int, int, int, str, int, int, int, str, bytes, int]
 """Columns: pack, first, till, batch id, batch size, epoch, hand, queue, options, plain."""
+_COMPLETED: Final = int(JobState.COMPLETED)
 
 
 class Running:
@@ -57,13 +59,18 @@ def locked(row: HandRow) -> Locked:
     return Locked(Table.HANDS, *row[:3])
 
 
+def is_completion(outcome: Outcome) -> bool:
+    """Return True if the job has completed, and has no progress to store."""
+    return outcome.kind is OutcomeKind.COMPLETED and outcome.progress is None
+
+
 def is_plain_end(outcome: Outcome) -> bool:
     """Return True if the outcome needs only a row in `ends`, provided its assignment is plain."""
     return outcome.kind is OutcomeKind.COMPLETED and outcome.progress is None and MEMBER not in outcome.held.id
 
 
 def count_completed(tx: Tx, session: SessionId, jobs: Mapping[str, int]) -> None:
-    """Update the counters for a session's completed plain jobs, given per queue."""
+    """Update the counters for a session's completed jobs, given per queue."""
     for queue, count in jobs.items():
         tx.moved(queue, JobState.RUNNING, JobState.COMPLETED, count)
         tx.hold(session, queue, -count)
@@ -71,7 +78,7 @@ def count_completed(tx: Tx, session: SessionId, jobs: Mapping[str, int]) -> None
 
 
 class Completing:
-    """Bulk completion of jobs that need no notification. Written by `flush`."""
+    """Bulk completion of jobs without reading their whole rows. Written by `flush`."""
 
     def __init__(self, tx: Tx, session: SessionId, running: Running) -> None:
         """Start with no completed jobs."""
@@ -81,6 +88,7 @@ class Completing:
         self._cuts = Cuts(tx)
         self._whole: list[Key] = []
         self._empty: list[Key] = []  # the ranges in `_whole` without results
+        self._lived: list[Key] = []  # jobs with a row in `lives`
         self._ends: list[tuple[object, ...]] = []
         self._jobs: Counter[str] = Counter()
 
@@ -100,15 +108,15 @@ class Completing:
         return others
 
     def singles(self, outcomes: Sequence[Outcome]) -> list[Outcome]:
-        """Complete the plain single-job batches, and return the other outcomes."""
+        """Complete single-job batches, and return the other outcomes."""
         lone = self._running.lone
-        others: list[Outcome] = []
+        others: list[tuple[Outcome, HandRow | None]] = []
         queues: list[str] = []
         empty: list[Key] = []
         for outcome in outcomes:
             row = lone.pop(outcome.held, None)  # a second outcome of one execution is handled after the first
             if row is None or not row[-1] or not is_plain_end(outcome):
-                others.append(outcome)
+                others.append((outcome, row))
                 continue
             queues.append(row[7])
             if outcome.result is None:
@@ -118,13 +126,37 @@ class Completing:
         self._whole += empty
         self._empty += empty
         self._jobs.update(queues)
-        return others
+        return [outcome for outcome, _ in others[self._tracked(others):]]
+
+    def _tracked(self, outcomes: Sequence[tuple[Outcome, HandRow | None]]) -> int:
+        """Complete the leading jobs that have keys, a workflow or steps, and return their number.
+
+        It stops at the first one that needs more, so that the change feed keeps the order of the outcomes.
+        """
+        tx, packs = self._tx, [row[0] for outcome, row in outcomes if row is not None and is_completion(outcome)]
+        found = {pack: rest for pack, *rest in tx.run("finding.tracked", tx.array(packs))} if packs else {}
+        done = 0
+        for outcome, row in outcomes:
+            if row is None or row[0] not in found:
+                break
+            gated, lived, due_ms = found[row[0]]
+            if MEMBER in row[3]:
+                tx.news.append((row[3], _COMPLETED, outcome.result))
+            if gated:
+                tx.news.append((GATE + row[3], _COMPLETED, b"%d" % due_ms))
+            if lived:
+                self._lived.append((row[0], 0))
+            self._end(row, 0, 1, outcome.result)
+            self._jobs[row[7]] += 1
+            done += 1
+        return done
 
     def flush(self) -> None:
         """Write the ended ranges and the remainders of their assignments."""
         tx = self._tx
         tx.many("changes.complete", self._ends)
         do_at(tx, "changes.complete_all", self._empty, tx.now_ms, self._session)
+        do_at(tx, "changes.count_attempt", self._lived)
         do_at(tx, "cuts.leave_hands", self._whole)
         self._cuts.flush()
         count_completed(tx, self._session, self._jobs)

@@ -6,41 +6,23 @@ from itertools import compress
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
-from callboard.core.kv.rules import (
-    OTHERS_MAX,
-    Facts,
-    Standing,
-    check,
-    delay_of,
-    holds,
-    moves_of,
-    named_jobs,
-    noted_jobs,
-    writes_of,
-)
+from callboard.core.kv.rules import OTHERS_MAX, Facts, check, holds, writes_of
 from callboard.core.kv.values import ABSENT, NUMBER_MAX, AckChanges, ByIds, Found, KvEntry, WriteResult
-from callboard.core.lifecycle import RETRIES
-from callboard.core.records import JobChange, JobState, Step
+from callboard.core.records import JobChange, JobState
 from callboard.core.storage.ids import flow_of
-from callboard.core.storage.placement import Spot
 
-from .changes import Changes
 from .columns import new_version
-from .job_locks import ANYWHERE, by_id, states_of
-from .job_row import NOTED
-from .operator import key_holder
+from .job_locks import states_of
+from .kv_jobs import NamedJobs
 from .producer import push_in
-from .range_cuts import Table
 from .tx import Part, again
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from callboard.core.kv.values import Ask, Change, Put
     from callboard.core.records import Epoch
 
-    from .job_locks import JobLocks
-    from .job_row import JobRow
     from .tx import Call, Tx
 
 _LAST_CHARACTER: Final = "\U0010ffff"
@@ -76,12 +58,12 @@ class KvPart(Part):
     def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> WriteResult:
         """Apply the changes whose conditions hold."""
         check(changes)
-        reads, jobs = _reads(changes, self._dialect.array), _jobs(changes, self._dialect.array)
+        reads, jobs = _reads(changes, self._dialect.array), NamedJobs(changes, self._dialect.array)
         others: list[Call] = [("news.others", OTHERS_MAX)] if any(change.unless_news_of for change in changes) else []
-        opening = *reads, *(() if jobs is None else jobs.calls), *others
+        opening = *reads, *jobs.calls, *others
         act = self._act(*opening, durable=durable) if epoch is None else self._fenced(epoch, *opening, durable=durable)
         with act as tx:
-            facts, rows = _facts(tx, reads, jobs, others)
+            facts = _facts(tx, reads, jobs, others)
             done = tuple(holds(change, facts) for change in changes)
             held, version = list(compress(changes, done)), new_version()
             _write(tx, held, version)
@@ -90,7 +72,7 @@ class KvPart(Part):
             tx.news += [(job_id, int(state), data) for change in held for job_id, state, data in change.tells]
             tx.rings.update(topic for change in held for topic in change.rings)
             self._push_for(tx, held)
-            return WriteResult(done, version, tx.now_ms, _move(tx, held, facts, rows) if rows else 0)
+            return WriteResult(done, version, tx.now_ms, jobs.move(tx, held, facts.jobs) if facts.jobs else 0)
 
     def claim_within(self, puts: Sequence[Put], connection: object, *, rings: str) -> bool:
         """See `callboard.core.kv.events.Joining`."""
@@ -132,7 +114,7 @@ def _by_kind(named: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
 
 
 def _reads(changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> list[Call]:
-    """Build the locking reads. The lock order is always: change feed, entries, then `_jobs`."""
+    """Build the locking reads. The lock order is always: change feed, entries, then jobs."""
     reads: list[Call] = []
     if heard := [n for change in changes for n in change.hears]:
         reads.append(("news.heard", array(heard)))
@@ -141,16 +123,7 @@ def _reads(changes: Sequence[Change], array: Callable[[Sequence[object]], object
     return reads
 
 
-def _jobs(changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> JobLocks | None:
-    """Select the jobs that the changes name. If they only test whether jobs run, lock only assigned jobs."""
-    ids = named_jobs(changes)
-    tables = ANYWHERE if any(change.moves or change.owner for change in changes) else (Table.HANDS,)
-    return by_id(array, ids, *tables) if ids else None
-
-
-def _facts(
-    tx: Tx, reads: Sequence[Call], jobs: JobLocks | None, others: Sequence[Call]
-) -> tuple[Facts, dict[str, JobRow]]:
+def _facts(tx: Tx, reads: Sequence[Call], jobs: NamedJobs, others: Sequence[Call]) -> Facts:
     notes: dict[tuple[str, str], tuple[int, int]] = {}
     heard: set[int] = set()
     for call in reads:
@@ -158,13 +131,12 @@ def _facts(
             notes.update(((call[1], note_id), (version, place)) for note_id, version, place in tx.run(*call))
         else:
             heard.update(n for (n,) in tx.run(*call))
-    rows = {} if jobs is None else {row.id: row for row in jobs.rows(tx)}
-    standings = {row.id: Standing(row.state, Step(row.step), row.token, row.line or "") for row in rows.values()}
+    standings = jobs.read(tx)
     news_of: dict[str, list[int]] = {}
     for call in others:
         for n, job_id in tx.run(*call):
             news_of.setdefault(flow_of(job_id), []).append(n)
-    return Facts(tx.now_ms, notes, standings, heard, news_of), rows
+    return Facts(tx.now_ms, notes, standings, heard, news_of)
 
 
 def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
@@ -190,20 +162,3 @@ def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
             rows["notes.claim" if (kind, note_id) in absent else "notes.put"].append((*row, data))
     for name, some in rows.items():
         tx.many(name, some)
-
-
-def _move(tx: Tx, changes: Sequence[Change], facts: Facts, rows: Mapping[str, JobRow]) -> int:
-    """Move and flag jobs. Return the number that became ready."""
-    moves, stops = moves_of(changes, facts.jobs)
-    changed, ready = Changes(tx), 0
-    for job_id in noted_jobs(changes):
-        changed.flag(rows[job_id], NOTED)
-    for job_id in stops:
-        changed.stop(rows[job_id])
-    for move in moves:
-        if move.event in RETRIES:
-            key_holder(tx, rows[move.job_id])  # retake its unique key, unless another job holds it
-        ready += changed.apply(rows[move.job_id], move.event, delay_s=delay_of(move, tx.now_ms), error=move.error,
-                               ordered=Spot(move.line, move.place)) is JobState.READY
-    changed.flush()
-    return ready

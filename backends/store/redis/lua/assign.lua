@@ -81,7 +81,13 @@ local function hand_out(r, n, line, session, pool)
   return n, left_in(r) == 0
 end
 
--- Assign up to n jobs of these ranges. Hot path: a batch of one that never left its wait list needs only an assignment
+-- Return true if an assignment leaves this `lives` row as it is: the job has not run yet.
+local function never_ran(data)
+  local life = read_life(data)
+  return life and life[7] == 0 and life[2] == 0
+end
+
+-- Assign up to n jobs of these ranges. Hot path: a batch of one that has not run yet needs only an assignment
 -- row. Return how many ranges left the list, and how many jobs were assigned.
 local function hand_out_all(runs, n, session, pool, queue)
   local takes = session == TAKE_FOR
@@ -89,12 +95,14 @@ local function hand_out_all(runs, n, session, pool, queue)
   local hands, moves = list_in(PUT, hands_key(session, state)), list_in(PUT, P .. 'moved')
   local head = '\152' .. cmsgpack.pack(EPOCH, queue, pool, NOW, takes and NOW or 0, 0)  -- a list of 8
   local where, heads, tails = '\146' .. cmsgpack.pack(session), {}, {}  -- a list of 2
+  local moved_here = cmsgpack.pack({queue})
   local seen, plain, others, h, m = 0, 0, 0, #hands, #moves
   for i, run in ipairs(runs) do
     if (takes and LEFT <= 0) or plain + others >= n then break end
     local pack = packs[i] and glance(packs[i])
-    if pack and not (ends[i] or moved[i] or lives[i]) and pack[3] == 1 and pack[9] == 0 and pack[13] == ''
-      and pack[4] == queue and pack[1] == tonumber(cut(run, 1, 14)) and cut(run, 15, 22) == WHOLE then
+    if pack and not ends[i] and pack[3] == 1 and pack[9] == 0 and pack[4] == queue
+      and (moved[i] == moved_here or not moved[i] and pack[13] == '') and (not lives[i] or never_ran(lives[i]))
+      and pack[1] == tonumber(cut(run, 1, 14)) and cut(run, 15, 22) == WHOLE then
       local size, keep = #run, keep_of(run, pack)
       heads[size] = heads[size] or head .. cut(cmsgpack.pack(run), 1, -size - 1)
       tails[keep] = tails[keep] or cmsgpack.pack(keep)
@@ -103,7 +111,7 @@ local function hand_out_all(runs, n, session, pool, queue)
       moves[m - 1], moves[m] = cut(run, 1, 18), where .. packed_number(HAND)
       if takes then
         start(pack)
-        LEFT = LEFT - show(run, EPOCH, HAND, packs[i], pack, false)
+        LEFT = LEFT - show(run, EPOCH, HAND, packs[i], pack, lives[i] or false)
       end
     else
       local r = job_from(run, packs[i], read_pack(packs[i]), ends[i], moved[i], lives[i], queue)

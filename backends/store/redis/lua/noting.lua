@@ -35,9 +35,18 @@ do
     for i, data in ipairs(fields(key, ids)) do rows[ids[i]] = note_row(data) or false end
   end
 
-  -- Load consecutive change feed entries in one read. Any that this misses are read singly.
-  local function read_news(numbers)
-    for _, one in ipairs(CALL('ZRANGEBYSCORE', P .. 'told', numbers[1], '+inf', 'LIMIT', 0, #numbers)) do
+  -- Load the entries and change feed entries of all conditions in few reads. Any that this misses are read singly.
+  local function read_conditions()
+    local expected, first, last, n = {}, math.huge, 0, 0
+    for _, change in ipairs(A[2]) do
+      for _, one in ipairs(change[2]) do
+        expected[one[1]] = expected[one[1]] or {}
+        expected[one[1]][one[2]] = true
+      end
+      for _, number in ipairs(change[3]) do first, last, n = math.min(first, number), math.max(last, number), n + 1 end
+    end
+    for kind, ids in pairs(expected) do read_rows(P .. 'notes:' .. kind, ids) end
+    for _, one in ipairs(n > 2 and CALL('ZRANGEBYSCORE', P .. 'told', first, last, 'LIMIT', 0, 3 * n) or {}) do
       local fine, told = pcall(cmsgpack.unpack, one)
       if fine and type(told) == 'table' and type(told[1]) == 'number' then HEARD[told[1]] = one end
     end
@@ -60,7 +69,6 @@ do
       if (row and row[1] or 0) ~= one[3] or (one[4] and (row and row[3] or 0) <= NOW) then return false end
     end
     local hears = {}
-    if #change[3] > 2 then read_news(change[3]) end
     for _, n in ipairs(change[3]) do
       HEARD[n], hears[n] = HEARD[n] or CALL('ZRANGEBYSCORE', P .. 'told', n, n)[1], true
       if not HEARD[n] then return false end
@@ -85,6 +93,7 @@ do
       running[#running + 1] = change[11] ~= '' and change[11] or nil
     end
     jobs_by_id(running)  -- all in one read
+    read_conditions()
     for i, change in ipairs(A[2]) do
       done[i] = holds(change, happens)
       if done[i] then held[#held + 1] = change end
@@ -151,12 +160,14 @@ do
     for _, command in ipairs({'HDEL', 'HSET', 'ZREM', 'ZADD'}) do
       for key, list in pairs(LISTS[command]) do bulk(command, key, list) end
     end
+    local filled = {}
     for key, line in pairs(LINES) do
       if LISTS.ZADD[key] then
-        CALL('ZADD', line[1] .. ':lines', 0, line[2])
+        append(filled, line[1], '0', line[2])
       elseif CALL('EXISTS', key) == 0 then
         CALL('ZREM', line[1] .. ':lines', line[2])
       end
     end
+    for key, list in pairs(filled) do bulk('ZADD', key .. ':lines', list) end
   end
 end
