@@ -124,6 +124,7 @@ def _real(name: str, contender: Contender) -> Contender:
 
 _REAL = (*(_real(f"{pool}-{place}", _ours(place, pool)) for place in ("redis", "sqlite", "postgresql")
            for pool in ("process", "thread")),
+         _real("thread-mariadb", _ours("mariadb", "thread")),
          _real("dbos", _peer("dbos", "DBOS, postgresql", "dbos", "postgresql")),
          _real("celery", _peer("celery", "Celery, redis, prefork", "celery", "redis", "prefork")))
 _SLOW = {"arq", "saq", "celery-threads", "rq", "rq-simple"}
@@ -131,7 +132,7 @@ _SLOW = {"arq", "saq", "celery-threads", "rq", "rq-simple"}
 CONTENDERS = (*_BARE, _LIST, *_OURS, _FOUR, _APART, *_REDIS_PEERS, *_OTHER_PEERS, *_FOREIGN_PEERS, *_HUNDRED, *_REAL,
               *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW))
 BY_NAME = {one.name: one for one in CONTENDERS}
-SCRIPTS = ("growth", "leader", "startup", "streams")
+SCRIPTS = ("growth", "leader", "startup", "streams", "backlogs")
 """What else a run has."""
 
 

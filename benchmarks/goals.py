@@ -65,15 +65,16 @@ class _Against:
 
 @dataclass(frozen=True)
 class _AgainstBest:
-    """Ours as a multiple of the best Python peer's on the same place."""
+    """Ours as a multiple of the best Python peer's on the same place, in the same measure unless ours is named."""
 
     ours: str
     place: str
     measure: str
     less: bool = False
+    our_measure: str = ""
 
     def __call__(self, results: Results) -> Reached:
-        measured, ours = self._peers(results), results.median(self.ours, self.measure)
+        measured, ours = self._peers(results), results.median(self.ours, self.our_measure or self.measure)
         if not measured or not ours:
             return None
         best = (min if self.less else max)(measured, key=measured.__getitem__)
@@ -149,9 +150,15 @@ GOALS = (
     _redis("RSS, thread, against Dramatiq", 0.9, "rss", "dramatiq", less=True),
     *(Goal(f"jobs with {what} on {store}, thread, against plain ones", 0.5,
            _Against(f"real-thread-{store.lower()}", f"real-thread-{store.lower()}", f"real {what}", "real plain"))
-      for what in ("tenants", "keys") for store in ("Redis", "SQLite", "PostgreSQL")),
+      for what in ("tenants", "keys") for store in ("Redis", "SQLite", "PostgreSQL", "MariaDB")),
     Goal("steps on PostgreSQL, thread, against DBOS", 5, _Against(_REAL, "real-dbos", "real steps")),
     Goal("chains on Redis, thread, against Celery", 10, _Against("real-thread-redis", "real-celery", "real chain")),
+    *(Goal(f"single push on {store} against the fastest peer", 1,
+           _AgainstBest(f"callboard-{store.lower()}-thread", store.lower(), "single push"))
+      for store in ("SQLite", "PostgreSQL")),
+    *(Goal(f"single push with a key on {store} against the fastest peer's without", 1,
+           _AgainstBest(f"real-thread-{store.lower()}", store.lower(), "single push", our_measure="real push keys"))
+      for store in ("Redis", "SQLite", "PostgreSQL")),
     Goal("a push on PostgreSQL against DBOS", 1.5, _Against(_REAL, "real-dbos", "real push plain")),
     Goal("a push with a key on PostgreSQL against DBOS", 1.5, _Against(_REAL, "real-dbos", "real push keys")),
     *(Goal(f"time of a `{what}` on PostgreSQL, thread, against DBOS", 1, _Against(_REAL, "real-dbos", measure),

@@ -23,6 +23,7 @@ class Limit(NamedTuple):
 
 
 _SPEED: Final = "../docs/internals/speed.md"
+_REAL: Final = f"{_SPEED}#keys-tenants-steps-and-workflows"
 
 LIMITS: Final = (
     Limit(("CPU for a job",), "CPU for jobs that take a while", f"""\
@@ -33,13 +34,23 @@ LIMITS: Final = (
 - **What would have to change:** one thread of the node would have to do all this in one loop, with one act of the
   store for ends, marks and new jobs. Today these are two actors and three threads, so that none waits for the store.
 """),
-    Limit(("single push",), "Single pushes", f"""\
+    Limit(("single push on Redis", "single push with a key on Redis"), "Single pushes", f"""\
 - **The profile:** [the wait for the disk decides]({_SPEED}#a-push), which Huey has, too. Redis then runs a script that
   writes three keys, where Huey adds to a list. callboard's client takes less CPU than Huey's, its server more.
 - **Tried:** fewer arguments and no floats in the script, which took a tenth off it. A script with the three writes and
   nothing else only draws level with Huey.
 - **What would have to change:** a push would have to be one plain command into an inbox that the leader empties. It
   could then refuse neither a known id nor a full queue, and notice no lost writes.
+"""),
+    Limit(("single push on SQLite", "single push with a key on SQLite"), "Single pushes to SQLite", f"""\
+- **The profile:** [a push]({_SPEED}#a-push) writes the job, its wait list and its queue's counts: five pages, where
+  Huey writes two. A key adds a change feed record.
+- **Tried:** what depends only on a job's options is cached. The three writes alone only draw level with Huey.
+- **What would have to change:** as on Redis, a push would have to be one insert into an inbox.
+"""),
+    Limit(("single push on PostgreSQL", "single push with a key on PostgreSQL"), "Single pushes to PostgreSQL", """\
+- **The profile:** one round trip and one synced commit. The statement writes three tables, and four with a key.
+- **What would have to change:** counts would have to be computed by readers instead of kept by each push.
 """),
     Limit(("idle latency",), "The start of a lone job", f"""\
 - **The profile:** [the push decides]({_SPEED}#from-a-push-to-the-start): the job travels with its bell. Then two
@@ -57,5 +68,26 @@ LIMITS: Final = (
   of `malloc` changed less than 1 MiB.
 - **What would have to change:** 10 MiB would have to go. A node without OpenSSL's hashes and without the command line
   would save half of that; the rest takes a node that is one process with its jobs.
+"""),
+    Limit(("jobs with tenants", "jobs with keys"), "Keys and tenants", f"""\
+- **The profile:** [admission is a write of its own]({_REAL}), and the leader reads each completion back.
+- **Tried:** one read for all wait lists of a round, and admission and completion in bulk.
+- **What would have to change:** the leader would have to admit a job by assigning it. The stores are not the limit: a
+  prototype in bare SQL is fast enough for this goal.
+"""),
+    Limit(("steps on",), "Steps", f"""\
+- **The profile:** [worker process, server and node]({_REAL}) share two cores, and none dominates.
+- **Tried:** a worker process stores the steps of all its slots with one statement and one commit.
+- **What would have to change:** a step would have to append a row instead of rewriting a page.
+"""),
+    Limit(("chains on",), "Chains", f"""\
+- **The profile:** [a workflow's plan is read and rewritten]({_REAL}) for each job that ends.
+- **Tried:** equal workflows share one decision, and their jobs are started and completed in bulk.
+- **What would have to change:** a job's completion would have to start the next job of a simple chain by itself.
+"""),
+    Limit(("time of a",), "Waking a durable function", f"""\
+- **The profile:** [store operations that wait for each other]({_REAL}). A waiting job gives up its slot, so the leader
+  has to assign it again and it has to replay. In DBOS it keeps its thread.
+- **What would have to change:** one operation for a leader's round, and a child job that needs no workflow.
 """),
 )

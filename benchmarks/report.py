@@ -58,6 +58,11 @@ Each job calls a server of this machine, which answers after 100 ms. A hundred r
 are possible."""
 STREAMS_HEAD = ["", "1 stream: p50, ms", "p99, ms", "100 streams of 10 pieces/s: p50, ms", "p99, ms",
                 "100 streams at full speed, pieces/s", "CPU for 1,000 of those, s"]
+BACKLOGS_HEAD = ["store", "backlog", "one of its jobs: with a tenth of it, us", "with all, us", "ratio",
+                 "a plain job beside it: with a tenth, us", "with all, us", "ratio"]
+_BACKLOGS_NOTE = """\
+The leader's and a node's store calls for one job, in rounds of 10 or 20 jobs. The goal is a ratio of 1: a job takes no
+longer in a backlog that is ten times as large."""
 _GOALS_HEAD = ["what", "goal", "reached", "", "with fsync each second"]
 _GROWTH_HEAD = ["store", "the big place holds", "small, ms", "big, ms", "big / small", "the same at p95"]
 TENFOLD_HEAD = ["store", "what there is more of", "what is measured", "1 x", "10 x", "100 x", "last / first"]
@@ -144,7 +149,11 @@ def _real(results: Results) -> list[str]:
         columns = tuple((f"{name} {shape.name}", digits) for shape in SHAPES)
         parts += [_table(results, "", [unit, *(shape.title for shape in SHAPES)], columns), ""]
     waits = tuple((f"real {name}", 1) for name in WAITS)
-    return [*parts, _table(results, "", ["idle, p50, ms", *WAITS.values()], waits), ""]
+    parts += [_table(results, "", ["idle, p50, ms", *WAITS.values()], waits), ""]
+    if results.backlogs:
+        parts += ["### Long backlogs", "", *_BACKLOGS_NOTE.splitlines(), "",
+                  measure.table(BACKLOGS_HEAD, results.backlogs), ""]
+    return parts
 
 
 def _streams(results: Results) -> list[str]:

@@ -28,6 +28,7 @@ class Results:
         growth: the rows of growth.py.
         leader: the rows of leader.py.
         streams: the rows of streams.py.
+        backlogs: the rows of backlogs.py.
         parts: the commands that these come from: when, at which commit, and whom each has measured.
     """
 
@@ -39,6 +40,7 @@ class Results:
     growth: list[list[str]] = field(default_factory=list)
     leader: list[list[str]] = field(default_factory=list)
     streams: list[list[str]] = field(default_factory=list)
+    backlogs: list[list[str]] = field(default_factory=list)
     parts: list[dict[str, Any]] = field(default_factory=list)
 
     def begin(self, about: dict[str, Any], names: list[str]) -> None:
@@ -56,7 +58,7 @@ class Results:
             for kept in (self.values, self.commands, self.failures):
                 kept.pop(name, None)
             self.failures.pop(f"{name}.py", None)
-        for name in {"startup", "growth", "leader", "streams"}.intersection(names):
+        for name in {"startup", "growth", "leader", "streams", "backlogs"}.intersection(names):
             getattr(self, name).clear()
         left = [{**part, "names": [name for name in part["names"] if name not in names]} for part in self.parts]
         self.parts = [*(part for part in left if part["names"]),

@@ -60,6 +60,8 @@ def main() -> None:
             results.leader = _rows(results, "leader")
         if "streams" in names:
             results.streams = _rows(results, "streams", "--repetitions", str(options.repetitions))
+        if "backlogs" in names:
+            results.backlogs = _rows(results, "backlogs", *(("--stores", "sqlite") if options.quick else ()))
         with Places() as places:
             if "startup" in names:
                 _start(options, places, results)
@@ -78,7 +80,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--repetitions", type=int, help="3, or 1 if quick")
     parser.add_argument("--drain-s", type=float, help="about how long each drain takes")
     parser.add_argument("--only", default="", help="contenders, by their names, parts of them or places, and scripts: "
-                                                   "redis-thread,dramatiq,@sqlite,growth,leader,startup,streams")
+                                                   "redis-thread,dramatiq,@sqlite,growth,backlogs")
     parser.add_argument("--add", action="store_true", help="keep what --output has of all others")
     parser.add_argument("--measures", default=",".join(sorted(_MEASURES)), help="only these of: %(default)s")
     parser.add_argument("--no-growth", action="store_true", help="leave out growth.py")

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import signal
+import sqlite3
 import statistics
 import time
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
 from threading import Event
 from typing import TYPE_CHECKING
@@ -62,6 +63,16 @@ class Size:
     end_s: float = 120.0
 
 
+@contextmanager
+def _no_other_writer(url: str) -> Generator[None]:
+    """Hold SQLite's write lock: a node that is stopped within a heartbeat would block every push."""
+    with ExitStack() as held:
+        if url.startswith("sqlite:///"):
+            connection = sqlite3.connect(url.removeprefix("sqlite:///"), timeout=60.0, isolation_level=None)
+            held.enter_context(closing(connection)).execute("BEGIN IMMEDIATE")
+        yield
+
+
 class Trial:
     """One contender, once.
 
@@ -91,8 +102,8 @@ class Trial:
             self._bare(self._empty_place())
             return
         if realwork.MEASURE in wanted:
-            with self._with_agent():
-                self._real()
+            with self._with_agent() as url:
+                self._real(url)
         elif wanted - {"bytes"}:
             with self._with_agent():
                 self._measure()
@@ -145,15 +156,15 @@ class Trial:
         self.values[f"drain {work.name}"], used = self._drained(work, first, count)
         self.values.update({f"cpu {work.name}": value for name, value in used.items() if name == "worker cpu"})
 
-    def _real(self) -> None:
+    def _real(self, url: str) -> None:
         """Measure all the real work that the contender offers, with the same workers."""
         offered, workers = self._order("offered"), Workers(self._commands, self._variables, self._folder)
         try:
             self._order("ping", first=self._next, count=1, limit_s=self._size.end_s)
             self._next += 1
             for shape in (one for one in realwork.SHAPES if one.push in offered):
-                self._backlog(workers, replace(shape, units=min(shape.units, 2 * WARM)), WARM)
-                self.values |= self._backlog(workers, shape, shape.pushes(self._size.single))
+                self._backlog(workers, url, replace(shape, units=min(shape.units, 2 * WARM)), WARM)
+                self.values |= self._backlog(workers, url, shape, shape.pushes(self._size.single))
             for wait in (name for name in realwork.WAITS if name in offered):
                 count = WARM + self._size.pings
                 times_ms = self._order("waits", name=wait, first=self._next, count=count)
@@ -162,12 +173,13 @@ class Trial:
         finally:
             workers.stop()
 
-    def _backlog(self, workers: Workers, shape: realwork.Shape, pushes: int) -> Values:
+    def _backlog(self, workers: Workers, url: str, shape: realwork.Shape, pushes: int) -> Values:
         """Push to stopped workers, and count from when they go on: admission comes before any job's start."""
         first, units = self._next, pushes * shape.units
         self._next += units
         self._pause.wait(SETTLE_S)
-        workers.suspend()
+        with _no_other_writer(url):
+            workers.suspend()
         try:
             took_s = self._order("shaped", name=shape.push, first=first, pushes=pushes, units=shape.units,
                                  groups=shape.groups)

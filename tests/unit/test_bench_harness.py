@@ -154,7 +154,7 @@ def test_a_part_that_can_not_be_compared_is_refused(other):
 
 def test_the_places_and_the_scripts_are_all_of_a_run():
     parts = ["@redis", "@redis-everysec", "@sqlite", "@postgresql", "@mariadb,@mysql", "growth,leader,startup",
-             "streams"]
+             "streams,backlogs"]
     assert sorted(name for part in parts for name in contenders.chosen(part)) == sorted(contenders.chosen(""))
     assert contenders.chosen("rq,redis-thread") == [goals.THREAD, "rq"]
 

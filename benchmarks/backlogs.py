@@ -1,0 +1,127 @@
+"""Does a long backlog behind keys or tenants slow admission down? `benchmarks/backlogs.py [--stores sqlite,redis]`.
+
+One thread does the leader's rounds and a node's store calls, and runs no job. A place holds a tenth of the backlog at
+first, and then all of it. Each time it admits and completes jobs of the backlog, and plain jobs beside it. Writes its
+rows into backlogs.json; RESULTS.md has them.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import time
+from contextlib import closing
+from itertools import count
+from pathlib import Path
+from statistics import median
+from typing import TYPE_CHECKING, NamedTuple
+
+import measure
+from places import Places
+from report import BACKLOGS_HEAD
+
+from callboard.actors.admission import AdmissionControl
+from callboard.actors.workflows import settle
+from callboard.backends.clock import SystemClock
+from callboard.core.kv.start_permits import take_permits
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.records import (
+    Assignment,
+    NewJob,
+    NodeInfo,
+    Outcome,
+    OutcomeKind,
+    Plan,
+    PoolReport,
+    QueueShare,
+    TermClaim,
+)
+from callboard.stores import migrate_store, open_store
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.core.ports import JobStore
+
+LIMITED, PLAIN = "limited", "plain"
+ROUNDS, WARM_ROUNDS, SLOTS, ROUND_MAX = 30, 5, 10, 20
+PUSH_MAX = 2_000
+
+
+class Backlog(NamedTuple):
+    """Waiting jobs. `spec` gets a job's number."""
+
+    title: str
+    jobs: int
+    spec: Callable[[int], KeySpec]
+
+
+BACKLOGS = (Backlog("100,000 jobs behind 10 keys", 100_000, lambda n: KeySpec(LIMITED, (f"key {n % 10}",))),
+            Backlog("20,000 tenants", 20_000, lambda n: KeySpec(LIMITED, tenant=Tenant(f"tenant {n}"))))
+
+
+class Cluster:
+    """A leader and one node, as calls to a store."""
+
+    def __init__(self, store: JobStore) -> None:
+        self._store, self._numbers = store, count()
+        self._epoch = store.begin_term(TermClaim("leader", "bench", 1, "boot"))
+        pools = [PoolReport(queue, (QueueShare(queue),), SLOTS, ROUND_MAX) for queue in (LIMITED, PLAIN)]
+        self._session = store.open_session(NodeInfo("node", "boot"), 3_600.0, pools)
+        self._admission = AdmissionControl(store)
+
+    def push(self, jobs: int, backlog: Backlog | None = None) -> None:
+        """Push jobs of a backlog, or plain ones."""
+        for first in range(0, jobs, PUSH_MAX):
+            numbers = [next(self._numbers) for _ in range(min(PUSH_MAX, jobs - first))]
+            self._store.push([NewJob(f"j{n:08}", "work", LIMITED if backlog else PLAIN, b"\x81\xa1n\x01",
+                                     gate=backlog and pack_about(backlog.spec(n))) for n in numbers])
+
+    def round_us(self, queue: str) -> float:
+        """Admit, assign and complete some jobs of a queue, and return the microseconds for each."""
+        if queue == PLAIN:
+            self.push(ROUND_MAX)
+        begun_s = time.perf_counter()
+        settle(self._store, self._epoch, PUSH_MAX, self._admission)
+        plan = Plan((Assignment(self._session, queue, queue, ROUND_MAX),))
+        jobs = list(self._store.assign(self._epoch, plan, self._session).taken)
+        take_permits(self._store, [job for job in jobs if job.gated])
+        self._store.finish(self._session, [Outcome(job.held, OutcomeKind.COMPLETED) for job in jobs])
+        return (time.perf_counter() - begun_s) * 1e6 / len(jobs)
+
+    def medians_us(self) -> list[float]:
+        """Return the time for a job of the backlog, and for a plain one."""
+        return [median([self.round_us(queue) for _ in range(WARM_ROUNDS + ROUNDS)][WARM_ROUNDS:])
+                for queue in (LIMITED, PLAIN)]
+
+
+def row(places: Places, kind: str, backlog: Backlog) -> list[str]:
+    """Measure one backlog on one store."""
+    url = places.fresh(kind)
+    if kind not in {"sqlite", "redis"}:
+        migrate_store(url)
+    with closing(open_store(url, SystemClock())) as store:
+        cluster = Cluster(store)
+        cluster.push(backlog.jobs // 10, backlog)
+        small = cluster.medians_us()
+        cluster.push(backlog.jobs - backlog.jobs // 10, backlog)
+        big = cluster.medians_us()
+    return [kind, backlog.title, *(told for before, after in zip(small, big, strict=True)
+                                   for told in (f"{before:,.0f}", f"{after:,.0f}", f"{after / before:.2f}"))]
+
+
+def main() -> None:
+    """Measure and report."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--stores", default="sqlite,redis,postgresql,mariadb")
+    parser.add_argument("--output", type=Path, help="a folder for backlogs.json")
+    options = parser.parse_args()
+    with Places() as places:
+        rows = [row(places, kind, backlog) for kind in options.stores.split(",") for backlog in BACKLOGS]
+    print(measure.table(BACKLOGS_HEAD, rows))
+    if options.output:
+        (options.output / "backlogs.json").write_text(json.dumps(rows))
+
+
+if __name__ == "__main__":
+    main()
