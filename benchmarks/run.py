@@ -1,7 +1,7 @@
 """callboard, its peers and the bare limit on the same work in one run: `make bench`, `make bench ARGS=--quick`.
 
 Starts its servers itself, installs the peers at first use; writes RESULTS.md, plots/ and results.json into --output.
-The whole takes about 45 minutes on two cores; --quick a few, with less trustworthy figures.
+The whole takes about an hour on two cores; --quick a few, with less trustworthy figures.
 With --only and --add, it is measured in parts.
 """
 
