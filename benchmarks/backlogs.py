@@ -1,8 +1,8 @@
 """Does a long backlog behind keys or tenants slow admission down? `benchmarks/backlogs.py [--stores sqlite,redis]`.
 
-One thread does the leader's rounds and a node's store calls, and runs no job. A place holds a tenth of the backlog at
-first, and then all of it. Each time it admits and completes jobs of the backlog, and plain jobs beside it. Writes its
-rows into backlogs.json; RESULTS.md has them.
+One thread does the leader's rounds and a node's store calls, and runs no job. One server holds a tenth of the backlog,
+and another all of it. They take turns, so that a busy machine slows both. A round admits and completes jobs of the
+backlog, or plain jobs beside it. Writes its rows into backlogs.json; RESULTS.md has them.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import argparse
 import json
 import time
-from contextlib import closing
+from contextlib import closing, contextmanager
 from itertools import count
 from pathlib import Path
 from statistics import median
@@ -39,7 +39,7 @@ from callboard.core.records import (
 from callboard.stores import migrate_store, open_store
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Generator
 
     from callboard.core.ports import JobStore
 
@@ -89,25 +89,28 @@ class Cluster:
         self._store.finish(self._session, [Outcome(job.held, OutcomeKind.COMPLETED) for job in jobs])
         return (time.perf_counter() - begun_s) * 1e6 / len(jobs)
 
-    def medians_us(self) -> list[float]:
-        """Return the time for a job of the backlog, and for a plain one."""
-        return [median([self.round_us(queue) for _ in range(WARM_ROUNDS + ROUNDS)][WARM_ROUNDS:])
-                for queue in (LIMITED, PLAIN)]
 
-
-def row(places: Places, kind: str, backlog: Backlog) -> list[str]:
-    """Measure one backlog on one store."""
+@contextmanager
+def filled(places: Places, kind: str, backlog: Backlog, jobs: int) -> Generator[Cluster]:
+    """Yield a cluster in which so many jobs of a backlog wait."""
     url = places.fresh(kind)
     if kind not in {"sqlite", "redis"}:
         migrate_store(url)
     with closing(open_store(url, SystemClock())) as store:
         cluster = Cluster(store)
-        cluster.push(backlog.jobs // 10, backlog)
-        small = cluster.medians_us()
-        cluster.push(backlog.jobs - backlog.jobs // 10, backlog)
-        big = cluster.medians_us()
-    return [kind, backlog.title, *(told for before, after in zip(small, big, strict=True)
-                                   for told in (f"{before:,.0f}", f"{after:,.0f}", f"{after / before:.2f}"))]
+        cluster.push(jobs, backlog)
+        yield cluster
+
+
+def row(kind: str, backlog: Backlog, small: Places, big: Places) -> list[str]:
+    """Measure one backlog on one store."""
+    cells = [kind, backlog.title]
+    with filled(small, kind, backlog, backlog.jobs // 10) as tenth, filled(big, kind, backlog, backlog.jobs) as whole:
+        for queue in (LIMITED, PLAIN):
+            rounds = [(tenth.round_us(queue), whole.round_us(queue)) for _ in range(WARM_ROUNDS + ROUNDS)]
+            tenth_us, whole_us = map(median, zip(*rounds[WARM_ROUNDS:], strict=True))
+            cells += f"{tenth_us:,.0f}", f"{whole_us:,.0f}", f"{whole_us / tenth_us:.2f}"
+    return cells
 
 
 def main() -> None:
@@ -116,8 +119,8 @@ def main() -> None:
     parser.add_argument("--stores", default="sqlite,redis,postgresql,mariadb")
     parser.add_argument("--output", type=Path, help="a folder for backlogs.json")
     options = parser.parse_args()
-    with Places() as places:
-        rows = [row(places, kind, backlog) for kind in options.stores.split(",") for backlog in BACKLOGS]
+    with Places() as small, Places() as big:
+        rows = [row(kind, backlog, small, big) for kind in options.stores.split(",") for backlog in BACKLOGS]
     print(measure.table(BACKLOGS_HEAD, rows))
     if options.output:
         (options.output / "backlogs.json").write_text(json.dumps(rows))
