@@ -132,3 +132,4 @@ class Left(NamedTuple):
 
     held: dict[Token, TakenJob]
     outcomes: list[Outcome]
+    recounts: Sequence[tuple[TakenJob, Callable[[TakenJob], Outcome]]] = ()

@@ -61,6 +61,11 @@ class Outbox:
         self._jobs += jobs_in(outcomes)
         self._may_wait = self._may_wait and all(map(frees_nothing, outcomes))
 
+    @property
+    def recounts(self) -> list[tuple[TakenJob, Callable[[TakenJob], Outcome]]]:
+        """The arguments of each `recount` that is still pending."""
+        return list(self._recounts.values())
+
     def recount(self, job: TakenJob, judge: Callable[[TakenJob], Outcome]) -> None:
         """Mark a failed attempt for re-evaluation before sending: only the store knows which earlier ones count."""
         self._recounts[job.token] = job, judge

@@ -7,7 +7,12 @@ import threading
 import pytest
 from kit import eventually
 
+from callboard.actors import outbox
 from callboard.core.errors import StoreUnavailable
+from callboard.core.execution.runs import EndKind, RunEnd
+from callboard.core.kv.attempts import put_forgiven
+from callboard.core.kv.values import Change
+from callboard.core.lifecycle import LIVE
 from callboard.core.messages import Crash
 from callboard.core.records import JobState
 
@@ -95,6 +100,30 @@ def test_a_worker_that_dies_while_the_store_is_away_leaves_its_outcomes_to_the_n
     records = [bench.store.job(f"j{n}") for n in range(3)]
     assert [(record.attempts, record.losses, record.doubts) for record in records] == [(1, 0, 0)] * 3
     assert sorted(job.id for job in bench.runs) == ["j0", "j1", "j2"], "none ran twice"
+
+
+def test_a_worker_that_dies_while_the_store_is_away_does_not_count_attempts_before_a_wait(bench, monkeypatch):
+    tried = threading.Event()
+
+    def away(*_):
+        tried.set()
+        raise StoreUnavailable("away")
+
+    def fails_twice(job):
+        if job.attempt == 2:
+            bench.store.note([Change([put_forgiven(job.id, 1)], run=(job.id, job.token))])  # as at a wait
+        if job.attempt < 3:
+            raise RuntimeError(RunEnd(job.token, EndKind.RAISED, retry_after_s=0.0))
+
+    node = bench.node(slots=1)
+    bench.handler = fails_twice
+    with monkeypatch.context() as patch:
+        patch.setattr(outbox, "recounted", away)
+        bench.push(1, max_attempts=2)
+        assert tried.wait(10)
+        crash(node, "worker:default", 1)
+    eventually(lambda: bench.store.job("j0").state not in LIVE, 10.0, "it has ended")
+    assert bench.store.job("j0").state is JobState.COMPLETED
 
 
 def test_an_unexpected_message_is_an_event_and_harms_nobody(bench):
