@@ -10,13 +10,14 @@ from callboard.actors.base import DISPATCHER
 from callboard.actors.sagas import Logged, check_sagas
 from callboard.core.kv.admission import holds_of
 from callboard.core.kv.children import parents_of
-from callboard.core.kv.events import call_in, put_call, waiter_of
+from callboard.core.kv.events import Call, call_in, put_call, waiter_of
 from callboard.core.kv.job_states import in_parts, states_of
 from callboard.core.kv.rerun import fit_for_anew
 from callboard.core.kv.runs import AWAITS, WAKES
 from callboard.core.kv.sagas import check_now
 from callboard.core.kv.values import Change, Drop, InList
-from callboard.core.leader.wakeups import Seen, called, calls_for_parents, settled, stays, wake_up
+from callboard.core.kv.workflows import CALLS_MAX
+from callboard.core.leader.wakeups import Seen, called, calls_for_parents, early_calls, settled, stays, wake_up
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import FlowEnd, JobState
 from callboard.core.storage.change_feed import GATE
@@ -24,12 +25,12 @@ from callboard.core.workflows.plan import Root
 from callboard.core.workflows.progress import AGAIN_S, LOOK_ENDED_S, all_to_look_at, moves_of, plan_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
+    from collections.abc import Callable, Collection, Mapping, Sequence
 
     from callboard.actors.base import Parts
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import FlowStore, JobStore
-    from callboard.core.records import Epoch, FlowChanges, FlowMove, JobChange, Plan, Survey
+    from callboard.core.records import Epoch, FlowChanges, FlowMove, Plan, Survey
 
 FLOWS_TOPIC: Final = "flows"
 """The topic that stores notify when the change feed has entries."""
@@ -47,11 +48,19 @@ class Woken(NamedTuple):
     next_s: float | None = None
 
 
-def call_parents(store: FlowStore, epoch: Epoch, news: Sequence[JobChange]) -> bool:
-    """Store wake-up calls for these changes before they are acknowledged. Return whether there were any."""
-    if calls := calls_for_parents(news):
-        store.note([Change([put_call(call) for call in calls])], epoch)
-    return bool(calls)
+def wake_parents(store: FlowStore, epoch: Epoch, calls: Sequence[Call], now_ms: int) -> int:
+    """Wake the parents of children that have ended, and return how many became ready.
+
+    A call is stored only for a parent that is still falling asleep.
+    """
+    ready, kept = 0, list[Call]()
+    for at in range(0, len(calls), CALLS_MAX):
+        if meant := {call: some for call, some in _waiters(store, calls[at : at + CALLS_MAX]).items() if some}:
+            woken, again = _wake_waiters(store, epoch, meant, _seen(store, meant, now_ms))
+            ready, kept = ready + woken, [*kept, *again]
+    if kept:
+        store.note([Change([put_call(call) for call in kept])], epoch)
+    return ready
 
 
 def wake(store: FlowStore, epoch: Epoch, notes: Sequence[KvEntry], now_ms: int) -> Woken:
@@ -60,25 +69,38 @@ def wake(store: FlowStore, epoch: Epoch, notes: Sequence[KvEntry], now_ms: int) 
     if not due:
         return Woken(next_s=(notes[0].place - now_ms) / 1000 if notes else None)
     calls = {note: call for note in due if (call := call_in(note)) is not None}
-    boxes = list(dict.fromkeys(call.box for call in calls.values()))
+    meant = _waiters(store, list(calls.values()))
+    seen = _seen(store, meant, now_ms)
+    ready, again = _wake_waiters(store, epoch, meant, seen)
+    store.note([Change([Drop(WAKES, note.id) for note in due if note not in calls]), *(
+        settled(note, call, seen, again=call in again) for note, call in calls.items())], epoch)
+    return Woken(ready, goes_on=True)
+
+
+def _waiters(store: FlowStore, calls: Sequence[Call]) -> dict[Call, list[KvEntry]]:
+    """Return the `awaits` entries that each call is meant for."""
+    boxes = list(dict.fromkeys(call.box for call in calls))
     waiting = dict(zip(boxes, store.notes([InList(AWAITS, box) for box in boxes]).notes, strict=True))
-    meant = {note: called(call, waiting[call.box]) for note, call in calls.items()}
+    return {call: called(call, waiting[call.box]) for call in calls}
+
+
+def _wake_waiters(store: FlowStore, epoch: Epoch, meant: Mapping[Call, Sequence[KvEntry]],
+                  seen: Seen) -> tuple[int, list[Call]]:
+    """Wake the jobs of these entries. Return how many became ready, and the calls that have to be repeated."""
     sleepers = {waiter_of(one): one for some in meant.values() for one in some}
-    seen = _seen(store, list(dict.fromkeys([*boxes, *sleepers])), now_ms)
     orders = {job_id: change for job_id, one in sleepers.items() if (change := wake_up(one, seen)) is not None}
     ready, refused = 0, set[str]()
     for part in in_parts(list(orders)):
         noted = store.note([orders[job_id] for job_id in part], epoch)
         ready += noted.ready
         refused.update(job_id for job_id, done in zip(part, noted.done, strict=True) if not done)
-    store.note([Change([Drop(WAKES, note.id) for note in due if note not in calls]), *(
-        settled(note, call, seen, again=stays(list(map(waiter_of, meant[note])), refused, seen))
-        for note, call in calls.items())], epoch)
-    return Woken(ready, goes_on=True)
+    return ready, [call for call, some in meant.items() if stays(list(map(waiter_of, some)), refused, seen)]
 
 
-def _seen(store: FlowStore, job_ids: Sequence[str], now_ms: int) -> Seen:
-    states = states_of(store, job_ids)
+def _seen(store: FlowStore, meant: Mapping[Call, Sequence[KvEntry]], now_ms: int) -> Seen:
+    """Read the states of the calls' mailbox owners and waiters."""
+    job_ids = [*(call.box for call in meant), *(waiter_of(one) for some in meant.values() for one in some)]
+    states = states_of(store, list(dict.fromkeys(job_ids)))
     delayed = [job_id for job_id, state in states.items() if state is JobState.DELAYED]
     holders = holds_of(store, delayed)
     return Seen(now_ms, states, holders)
@@ -94,6 +116,7 @@ class Advanced(NamedTuple):
         ended: The workflows that ended, with their outcomes.
         next_s: Seconds until a wake-up may be due without a notification, or None.
         logged: Saga events to log.
+        woke_parent: A job that waited for its child became ready.
     """
 
     ready: int
@@ -102,6 +125,7 @@ class Advanced(NamedTuple):
     ended: tuple[tuple[str, FlowEnd], ...] = ()
     next_s: float | None = None
     logged: Sequence[Logged] = ()
+    woke_parent: bool = False
 
 
 def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] = (),
@@ -116,12 +140,13 @@ def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] =
         gating: Admits jobs with keys or tenants, whose changes share the feed.
     """
     found = store.flow_news(epoch, limit, sorted(again))
-    called = call_parents(store, epoch, found.news)
+    parents = wake_parents(store, epoch, calls_for_parents(found.news), found.now_ms)  # before the acknowledgement
     done = _advance_flows(store, epoch, limit, found)
-    if found.calls or called:
-        woken = wake(store, epoch, found.calls, found.now_ms)
-        done = done._replace(ready=done.ready + woken.ready, goes_on=done.goes_on or called or woken.goes_on,
-                             next_s=woken.next_s)
+    # The feed reports these ends in the next round, which covers a leader that fails in between.
+    parents += wake_parents(store, epoch, early_calls(done.ended), found.now_ms)
+    woken = wake(store, epoch, found.calls, found.now_ms)
+    done = done._replace(ready=done.ready + parents + woken.ready, goes_on=done.goes_on or woken.goes_on,
+                         next_s=woken.next_s, woke_parent=parents > 0)
     if found.saga_ms is not None and found.saga_ms <= found.now_ms:
         done = done._replace(goes_on=True, logged=check_sagas(cast("JobStore", store), epoch))
     elif found.saga_ms is not None:
@@ -175,6 +200,7 @@ class Flows:
         self._again: frozenset[str] = frozenset()
         self._admission = AdmissionControl(parts.store)
         self._gathers_until_s = 0.0
+        self._woke_parent = False
 
     def begin(self) -> None:
         """Reset for a new term."""
@@ -183,6 +209,11 @@ class Flows:
     def has_let_in(self) -> bool:
         """See `AdmissionControl.has_let_in`."""
         return self._admission.has_let_in()
+
+    def has_woken_parent(self) -> bool:
+        """Return whether a job that waited for its child became ready since the last call."""
+        woke, self._woke_parent = self._woke_parent, False
+        return woke
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """See `AdmissionControl.plan`."""
@@ -194,7 +225,7 @@ class Flows:
             return max(left_s, GATHER_S)
         again, self._again = self._again, frozenset()
         done = advance(self._parts.store, epoch, limit, again, self._admission)
-        self._again = done.again
+        self._again, self._woke_parent = done.again, done.woke_parent
         self._gathers_until_s, self._admission.gather_s = self._parts.clock.boot_s() + self._admission.gather_s, 0.0
         for flow, end in done.ended:
             if end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP):

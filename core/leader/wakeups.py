@@ -9,7 +9,7 @@ from callboard.core.kv.runs import AWAITS, EVENT, SAGA_CHECK_MS, WAKES, put_saga
 from callboard.core.kv.values import Change, Drop, Expect, Move, Put, Sweep
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.limits.wait_lists import Joined
-from callboard.core.records import JobState
+from callboard.core.records import FlowEnd, JobState
 from callboard.core.storage.change_feed import GATE
 from callboard.core.storage.ids import is_member
 from callboard.core.storage.wait_lists import GATE_LATER
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 FIRST_PAUSE_MS: Final = 10
 _DOUBLINGS_MAX: Final = 7
 """Backoff limit (1.3 s) of a wake-up call for a running job, which may take long to reach its wait."""
+EARLY_MAX: Final = 10
+"""Maximum parents to wake ahead of the change feed. Each costs a second read, which a backlog can't afford."""
 
 
 class Seen(NamedTuple):
@@ -41,6 +43,13 @@ def calls_for_parents(news: Iterable[JobChange]) -> list[Call]:
     """Return wake-up calls for the parents of the child workflows that have ended."""
     ended = [one.job_id for one in news if one.job_id.startswith(CHILD) and one.state not in LIVE]
     return [Call(box, "") for box in dict.fromkeys(ended) if not is_member(box)]
+
+
+def early_calls(ended: Iterable[tuple[str, FlowEnd]]) -> list[Call]:
+    """Return calls for the parents of the children that a round has just ended; none if there are many."""
+    calls = [Call(flow, "") for flow, end in ended
+             if flow.startswith(CHILD) and end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP)]
+    return calls if len(calls) <= EARLY_MAX else []
 
 
 def called(call: Call, waiting: Iterable[KvEntry]) -> list[KvEntry]:
