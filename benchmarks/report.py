@@ -62,7 +62,7 @@ BACKLOGS_HEAD = ["store", "backlog", "one of its jobs: with a tenth of it, us", 
                  "a plain job beside it: with a tenth, us", "with all, us", "ratio"]
 _BACKLOGS_NOTE = """\
 The leader's and a node's store calls for one job, in rounds of 10 or 20 jobs. The goal is a ratio of 1: a job takes no
-longer in a backlog that is ten times as large."""
+longer in a backlog that is ten times as large. The two sizes take turns."""
 _GOALS_HEAD = ["what", "goal", "reached", "", "with fsync each second"]
 _GROWTH_HEAD = ["store", "the big place holds", "small, ms", "big, ms", "big / small", "the same at p95"]
 TENFOLD_HEAD = ["store", "what there is more of", "what is measured", "1 x", "10 x", "100 x", "last / first"]

@@ -38,6 +38,8 @@ WARM_SHARE = 0.1
 """Of the jobs: CPU is counted after them, when workers have started whole."""
 LATER_S = 3_600.0
 WARM = 5
+WARM_PUSHES = 30
+"""Before each backlog: enough for each of ten worker processes to have opened its store."""
 SETTLE_S = 0.5
 """For workers to store their last ends: one that is stopped within a write would keep its locks."""
 Values = dict[str, float]
@@ -163,7 +165,7 @@ class Trial:
             self._order("ping", first=self._next, count=1, limit_s=self._size.end_s)
             self._next += 1
             for shape in (one for one in realwork.SHAPES if one.push in offered):
-                self._backlog(workers, url, replace(shape, units=min(shape.units, 2 * WARM)), WARM)
+                self._backlog(workers, url, replace(shape, units=min(shape.units, 2 * WARM)), WARM_PUSHES)
                 self.values |= self._backlog(workers, url, shape, shape.pushes(self._size.single))
             for wait in (name for name in realwork.WAITS if name in offered):
                 count = WARM + self._size.pings
