@@ -54,8 +54,8 @@ def wake_parents(store: FlowStore, epoch: Epoch, calls: Sequence[Call], now_ms: 
     A call is stored only for a parent that is still falling asleep.
     """
     ready, kept = 0, list[Call]()
-    for at in range(0, len(calls), CALLS_MAX):
-        if meant := {call: some for call, some in _waiters(store, calls[at : at + CALLS_MAX]).items() if some}:
+    for part in in_parts(calls, CALLS_MAX):
+        if meant := {call: some for call, some in _waiters(store, part).items() if some}:
             woken, again = _wake_waiters(store, epoch, meant, _seen(store, meant, now_ms))
             ready, kept = ready + woken, [*kept, *again]
     if kept:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from callboard.core.records import JobState
+
+T = TypeVar("T")
 
 IDS_MAX: Final = 1_000
 """The maximum number of ids in one store call."""
@@ -21,9 +23,9 @@ class StateReader(Protocol):
         ...
 
 
-def in_parts(job_ids: Sequence[str], size: int = IDS_MAX) -> Iterator[Sequence[str]]:
-    """Split ids into chunks of `size`, keeping their order."""
-    return (job_ids[start : start + size] for start in range(0, len(job_ids), size))
+def in_parts(items: Sequence[T], size: int = IDS_MAX) -> Iterator[Sequence[T]]:
+    """Split ids or other items into chunks of `size`, keeping their order."""
+    return (items[start : start + size] for start in range(0, len(items), size))
 
 
 def states_of(store: StateReader, job_ids: Sequence[str]) -> dict[str, JobState]:
