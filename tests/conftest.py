@@ -31,6 +31,7 @@ pytest_plugins = ["tiers.plugin"]
 _LONG = ("faults", "sim", "integration", "conformance", "upgrade")  # folders
 _STARTED_S = time.time()
 _END_S = 5.0  # for processes that are on their way out when the last test ends
+_GC_THRESHOLD = 200_000  # new objects
 
 # No deadline: a shared machine stalls now and then. In CI the same examples each time, so that a red run is the
 # change's doing; elsewhere new ones, and a failure prints what reproduces it.
@@ -87,8 +88,15 @@ def pytest_collection() -> Generator[None, Any, Any]:
         return (yield)
     finally:
         gc.freeze()
-        gc.set_threshold(200_000, 20, 20)
+        gc.set_threshold(_GC_THRESHOLD, 20, 20)
         gc.enable()
+
+
+def pytest_runtest_logfinish() -> None:
+    """Collect garbage between tests. Within one, that can pause all threads for longer than a call's timeout."""
+    if gc.get_count()[0] > _GC_THRESHOLD // 4:
+        gc.collect()
+        gc.freeze()
 
 
 def _skip_what_is_linux(items: list[pytest.Item]) -> None:

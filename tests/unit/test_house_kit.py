@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import subprocess
 import sys
 
@@ -60,3 +61,12 @@ def test_a_process_is_stopped_only_once_it_has_left_its_lock(tmp_path) -> None:
             assert not locks_others_out(process.pid)
         finally:
             process.kill()
+
+
+@pytest.mark.parametrize("turn", ["first", "behind it"])
+def test_a_test_is_not_paused_to_collect_the_garbage_of_earlier_ones(turn: str) -> None:
+    room = gc.get_threshold()[0] - gc.get_count()[0]
+    assert room > 120_000, turn
+    for _ in range(120_000):
+        cycle: list[object] = []
+        cycle.append(cycle)
