@@ -278,10 +278,11 @@ def test_a_job_that_is_given_away_as_it_expires_keeps_its_key(side_by_side: Rig)
 
 
 def heard(rig: Rig, ear: Ear) -> bool:
-    """Whether it was rung: a later ring has come."""
-    after = Ear(rig.store, "after")
-    rig.store.ring("after")
-    assert after.hears()
+    """Whether it was rung: later rings have come by the server. The store's own would overtake those of others."""
+    after, other = Ear(rig.store, "after"), rig.another()
+    for _ in range(2):  # one poll reports its topics in any order
+        other.ring("after")
+        assert after.hears()
     return ear.heard()
 
 
