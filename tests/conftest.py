@@ -99,6 +99,15 @@ def pytest_runtest_logfinish() -> None:
         gc.freeze()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_timeout_set_timer(settings: Any) -> Generator[None, Any, Any]:
+    """Repeat the timeout's signal: a test that it interrupts may hang again in a `finally`, and the run with it."""
+    done = yield
+    if settings.method == "signal" and signal.getitimer(signal.ITIMER_REAL)[0]:
+        signal.setitimer(signal.ITIMER_REAL, settings.timeout, settings.timeout)
+    return done
+
+
 def _skip_what_is_linux(items: list[pytest.Item]) -> None:
     for item in items:
         if item.get_closest_marker("templates") or item.get_closest_marker("linux"):
