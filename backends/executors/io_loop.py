@@ -106,16 +106,19 @@ class IoLoop:
     def _run(self) -> None:
         while not self._stopped:
             for key, mask in self._selector.select(self._timeout_s()):
-                reader, writer = key.data
-                if mask & selectors.EVENT_READ and reader is not None:
-                    _guard(reader)
-                if mask & selectors.EVENT_WRITE and writer is not None:
-                    _guard(writer)
+                for event, callback in zip((selectors.EVENT_READ, selectors.EVENT_WRITE), key.data, strict=True):
+                    if mask & event and self._is_current(key.fd, callback):
+                        _guard(callback)
             self._run_due()
         self._run_calls()
         self._closed = True
         self._selector.close()
         self._waker.close()
+
+    def _is_current(self, fd: int, callback: Callable[[], None] | None) -> bool:
+        """Return False if an earlier callback of the same poll has removed or replaced this one."""
+        key = self._selector.get_map().get(fd)
+        return callback is not None and key is not None and callback in key.data
 
     def _timeout_s(self) -> float:
         if self._calls:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import select
 import signal
 import sys
+import threading
 from pathlib import Path
 
 import commandhost
@@ -104,6 +106,20 @@ def test_a_guard_that_is_killed_takes_its_child_along_and_both_are_replaced(kind
         rig.told.wait(lambda told: told.of("template.died"), "its end")
         assert rig.run("nothing").kind == EndKind.COMPLETED
         assert not alive(child)
+
+
+def test_a_guard_and_its_child_that_are_found_dead_together_are_replaced(kind, monkeypatch):
+    monkeypatch.setattr(host, "REST_S", (0.0, 1e6))  # a second guard would notice the dead child, too
+    with running(kind) as rig:
+        guard, busy, dead = rests(rig), threading.Event(), threading.Event()
+        (link,) = rig.pool.children.links
+        rig.host.pump.call(lambda: (busy.set(), dead.wait(30)))
+        assert busy.wait(30)
+        os.kill(guard, signal.SIGKILL)
+        assert select.select([link.pidfd], [], [], 30)[0], "the child dies with its guard"
+        dead.set()
+        rig.told.wait(lambda told: told.of("child.died"), "the child's end")
+        assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
 def test_a_host_stops_at_once_while_its_template_rests(kind):
