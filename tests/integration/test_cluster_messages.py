@@ -7,12 +7,12 @@ import os
 import socket
 import subprocess
 import sys
-import time
 from contextlib import contextmanager
 from pathlib import Path
 from uuid import uuid4
 
 import pytest
+from awake import awake_at_most
 from clikit import Done, Place, queue_of
 from kit import eventually, in_child
 from servers import shared
@@ -155,11 +155,10 @@ def test_a_program_on_another_machine(cluster):
             client.dispatcher.ask(PushJobs((NewJob("i", "send_email", "emails", b"x" * 70_000),)), timeout=5.0)
         with pytest.raises(InvalidArgument):
             client.dispatcher.ask(Scale("emails", 10**6), timeout=5.0)
-        started_s = time.monotonic()
-        client.scale("emails", 6)
-        for node in cluster.nodes:
-            node.wait_event("worker.scaled", slots=6)
-        assert time.monotonic() - started_s < 1.0  # S-goal: within a second on every node
+        with awake_at_most(1.0):  # S-goal: within a second on every node
+            client.scale("emails", 6)
+            for node in cluster.nodes:
+                node.wait_event("worker.scaled", slots=6)
 
 
 @pytest.mark.slow

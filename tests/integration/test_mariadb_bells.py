@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import servers
+from awake import awake_at_most
 from kit import Topic, eventually, in_child
 from mariadbkit import KINDS, asked, database, job, prepare
 from pymysql.err import MySQLError
@@ -237,9 +238,8 @@ def test_who_rings_need_not_wait_for_who_listens(url: str, two, monkeypatch: pyt
     one.listen("leader", lambda: None)
     waits = "SELECT 1 FROM information_schema.processlist WHERE info LIKE 'DO sleep%' OR state = 'User sleep'"
     eventually(lambda: asked(url, waits), WAIT_S, "the server waits")
-    begun_s = time.monotonic()
-    asked(url, "INSERT INTO callboard_bells VALUES ('leader', 7, 'x', unix_timestamp())")
-    assert time.monotonic() - begun_s < 1.0
+    with awake_at_most(1.0):
+        asked(url, "INSERT INTO callboard_bells VALUES ('leader', 7, 'x', unix_timestamp())")
 
 
 @pytest.mark.parametrize("kind", ["mariadb"])

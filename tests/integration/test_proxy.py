@@ -8,6 +8,7 @@ import threading
 import time
 
 import pytest
+from awake import awake_at_most
 from kit import eventually
 from servers.proxy import BACK, THERE, Proxy
 
@@ -98,9 +99,8 @@ def test_a_delay_with_jitter_is_drawn_for_each_piece_and_order_stays(proxy, clie
         client.sendall(piece)
     assert b"".join(iter(lambda: client.recv(3, socket.MSG_WAITALL), sent[-1])) == b"".join(sent[:-1])
     proxy.heal()
-    began_s = time.monotonic()
-    say(client, b"quick")
-    assert time.monotonic() - began_s < 0.5
+    with awake_at_most(0.5):
+        say(client, b"quick")
 
 
 def test_every_nth_piece_resets_its_connection_at_both_ends(echo, proxy, client):
