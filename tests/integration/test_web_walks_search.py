@@ -114,5 +114,6 @@ def test_what_a_running_job_prints(place, walk):
 def test_the_jobs_of_a_cron_entry_are_in_the_index_and_keep_no_output(place):
     store = place.client.store
     ids = eventually(lambda: tags.read(store, "nightly", tags.Mark(), 100)[0], 60, "a tick is in the index")
+    eventually(lambda: store.job(ids[-1]), 60, "it is pushed")  # the index is written first
     assert place.client.queue.result(ids[-1], timeout=60) is None
     assert output.read(store, ids[-1]) == output.Printed()
