@@ -106,9 +106,11 @@ class IoLoop:
     def _run(self) -> None:
         while not self._stopped:
             for key, mask in self._selector.select(self._timeout_s()):
-                for event, callback in zip((selectors.EVENT_READ, selectors.EVENT_WRITE), key.data, strict=True):
-                    if mask & event and self._is_current(key.fd, callback):
-                        _guard(callback)
+                reader, writer = key.data
+                if mask & selectors.EVENT_READ and self._is_current(key.fd, reader):
+                    _guard(reader)
+                if mask & selectors.EVENT_WRITE and self._is_current(key.fd, writer):
+                    _guard(writer)
             self._run_due()
         self._run_calls()
         self._closed = True
