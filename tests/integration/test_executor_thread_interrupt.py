@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pickle
+import subprocess
 import sys
 import threading
 import time
@@ -79,6 +80,27 @@ def test_another_job_than_the_one_that_is_meant_is_not_interrupted():
     target.disarm()
     assert not target.interrupt(1)
     assert not target.interrupt(0)
+
+
+@pytest.mark.parametrize("install", ["setprofile", "settrace"])
+def test_a_profiler_or_debugger_works_after_a_time_limit(install):
+    """In a process of its own: on Python 3.11, the traced call would spin for ever, and no signal could end it."""
+    script = f"""
+import sys
+from callboard.backends.executors.thread_interrupt import Target
+from callboard.core.errors import TimeLimitExceeded
+
+target = Target()
+try:
+    target.arm(1)
+    target.interrupt(1)
+except TimeLimitExceeded:
+    target.disarm()
+    sys.{install}(lambda *_: None)
+    print((lambda: "traced")())
+"""
+    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True, timeout=30)
+    assert done.stdout == "traced\n"
 
 
 @pytest.fixture
