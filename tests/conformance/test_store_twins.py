@@ -292,6 +292,7 @@ def told(found: FlowChanges) -> tuple[object, ...]:
     return dict(jobs), dict(lines), unversioned(found.flows), found.looks
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("place", DEFAULTS)
 def test_any_sequence_of_acts_goes_as_in_memory(place: str):

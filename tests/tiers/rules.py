@@ -16,6 +16,11 @@ SLOW_FOLDERS = ("faults", "upgrade", "systems")
 WHOLE_FOLDERS = ("unit", "actors", "scenarios", "sim")
 """Their parameters are values: a store's name there starts no server."""
 IN_PROCESS = frozenset(("memory", "sqlite"))
+CORE_FEATURES = frozenset(f"tests/conformance/test_store_{name}.py" for name in (
+    "causes", "celery_runs", "cron_flows", "days", "days_parents", "days_sagas", "days_shown", "days_woken", "debounce",
+    "gates_late", "gates_starts", "gates_stops", "gates_successors", "gates_turns", "gates_waits", "periods", "printed",
+    "recalls", "reruns", "results_handed_on", "results_large", "serial", "state", "streams", "tags", "what_changed"))
+"""Tests of features that are written once, on top of store operations which other files test on each server."""
 
 
 def quick(cases: Sequence[Case]) -> set[str]:
@@ -42,11 +47,19 @@ def _of_matrix(cases: list[Case]) -> list[Case]:
     chosen = by_implementation.pop((), [])
     if first.folder in WHOLE_FOLDERS or not by_implementation:
         return cases
-    if first.folder == "conformance":  # the contract holds on each; a server gets one set of the other parameters
-        for runs_on, on_it in by_implementation.items():
-            chosen += on_it if IN_PROCESS.issuperset(runs_on) else on_it[:1]
-        return chosen
-    if not any(name in EXECUTORS for runs_on in by_implementation for name in runs_on) or "_executor_" in first.file:
-        return cases
-    turn = crc32(first.function.encode()) % len(by_implementation)  # by name, so that each executor gets its share
-    return chosen + list(by_implementation.values())[turn]
+    if any(name in EXECUTORS for runs_on in by_implementation for name in runs_on):
+        return chosen + _in_turn(first, list(by_implementation.values()))
+    on_servers: list[list[Case]] = []
+    for runs_on, on_it in by_implementation.items():
+        if IN_PROCESS.issuperset(runs_on):
+            chosen += on_it
+        elif "sealed" in runs_on or first.file not in CORE_FEATURES:
+            chosen += on_it[:1]
+        else:
+            on_servers.append(on_it[:1])
+    return chosen + _in_turn(first, on_servers)
+
+
+def _in_turn(case: Case, choices: list[list[Case]]) -> list[Case]:
+    """Return one of the choices, by the function's name, so that each implementation gets its share of a file."""
+    return choices[crc32(case.function.encode()) % len(choices)] if choices else []

@@ -23,18 +23,22 @@ def quick(cases):
     return sorted(name.partition("[")[2].rstrip("]") for name in rules.quick(cases))
 
 
-def test_a_contract_runs_on_each_store_and_a_server_gets_one_set_of_parameters():
-    cases = matrix("conformance/test_store_x.py::test_y", ("sqlite", "redis", "mariadb"))
+@pytest.mark.parametrize("file", ["conformance/test_store_x.py", "integration/test_x.py"])
+def test_a_test_runs_on_each_store_and_a_server_gets_one_set_of_parameters(file):
+    cases = matrix(f"{file}::test_y", ("sqlite", "redis", "mariadb"))
     assert quick(cases) == ["mariadb-a", "redis-a", "sqlite-a", "sqlite-b"]
 
 
-def test_other_behaviour_runs_on_one_executor_and_each_gets_its_share():
-    chosen = [quick(matrix(f"integration/test_x.py::test_{number}", EXECUTORS)) for number in range(30)]
+def test_a_feature_of_the_core_runs_on_one_server_and_each_gets_its_share():
+    stores = ("sqlite", "sealed", "redis", "mariadb")
+    chosen = [quick(matrix(f"conformance/test_store_days.py::test_{number}", stores)) for number in range(30)]
+    assert {tuple(one) for one in chosen} == {(f"{name}-a", "sealed-a", "sqlite-a", "sqlite-b") for name in stores[2:]}
+    assert [file for file in rules.CORE_FEATURES if not (ROOT / file).exists()] == []
+
+
+def test_a_test_runs_on_one_executor_and_each_gets_its_share():
+    chosen = [quick(matrix(f"integration/test_executor_x.py::test_{number}", EXECUTORS)) for number in range(30)]
     assert {tuple(one) for one in chosen} == {(f"{name}-a", f"{name}-b") for name in EXECUTORS}
-
-
-def test_the_suite_for_executors_runs_on_each():
-    assert len(quick(matrix("integration/test_executor_x.py::test_y", EXECUTORS))) == 6
 
 
 @pytest.mark.parametrize(("folder", "marks", "is_quick"), [
