@@ -42,6 +42,8 @@ def collect(args: tuple[str, ...]) -> None:
     if code:
         sys.stdout.write(told.getvalue().partition("\n\n")[2])  # behind the files that are as they should be
         sys.exit(code)
+    if strategies := sys.modules.get("hypothesis.strategies"):
+        strategies.text().validate()  # builds Hypothesis's Unicode tables once; in a new clone each fork would
 
 
 def main() -> None:

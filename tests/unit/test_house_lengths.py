@@ -16,10 +16,18 @@ FUNCTION_LINES_MAX = 50
 NOT_OURS = ("build", "dist")
 
 
+def statements(node: ast.AST) -> Iterator[ast.AST]:
+    """Yield the statements within a node. Expressions are most of a file, and no function is defined in one."""
+    for field in ("body", "orelse", "finalbody", "handlers", "cases"):
+        for child in getattr(node, field, ()):
+            yield child
+            yield from statements(child)
+
+
 def too_long(source: str) -> list[str]:
     """The functions of the source that are over the bound."""
     found = []
-    for node in ast.walk(ast.parse(source)):
+    for node in statements(ast.parse(source)):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             length = (node.end_lineno or node.lineno) - node.lineno + 1
             if length > FUNCTION_LINES_MAX:
@@ -48,3 +56,10 @@ def test_all_functions_are_short() -> None:
 )
 def test_a_long_function_is_found(lines: int, found: list[str]) -> None:
     assert too_long("async def f():\n" + "    x = 1\n" * (lines - 1)) == found
+
+
+@pytest.mark.parametrize("before", [
+    "class A:\n def g():\n", "if x: pass\nelse:\n", "try: pass\nexcept E:\n", "try: pass\nfinally:\n",
+    "match x:\n case 1:\n"])
+def test_a_long_function_is_found_within_other_statements(before: str) -> None:
+    assert ": f has 51 lines" in too_long(before + "  def f():\n" + "   x = 1\n" * 50)[-1]
