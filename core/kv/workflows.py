@@ -110,9 +110,9 @@ class FlowStore(KvStore, Protocol):
         return {note.place: note.data for note in results}
 
 
-def put_plan(flow: str, plan: bytes, look_ms: int) -> Put:
+def put_plan(flow: str, plan: bytes, look_ms: int, *, from_now: bool = False) -> Put:
     """Return the write that stores a plan, with its next check at `look_ms`."""
-    return Put(PLAN, flow, plan, place=look_ms)
+    return Put(PLAN, flow, plan, "", look_ms, from_now)
 
 
 def put_result(job_id: str, result: bytes | AckChanges) -> Put:
@@ -136,13 +136,15 @@ def _records(store: FlowStore, job_ids: Sequence[str]) -> dict[str, JobRecord]:
 
 
 def _change(move: FlowMove, found: Mapping[str, JobRecord]) -> Change:
-    moves = [
-        *(Move(job_id, Event.BEGIN, delay_s) for job_id, delay_s in move.begin),
-        *(Move(job_id, Event.RERUN, needed=True) for job_id in move.anew),  # pruned meanwhile: it is decided again
-        *(Move(job_id, Event.OPERATOR_RETRY) for job_id in move.retry),
-        *(Move(job_id, Event.CANCEL, stops=move.stop) for job_id in move.cancel),
-        *([] if move.end is None else [Move(move.flow, _ENDS[move.end], error=move.error)]),
-    ]
+    moves = [Move(job_id, Event.BEGIN, delay_s) for job_id, delay_s in move.begin]
+    if move.anew or move.retry or move.cancel:
+        moves += [
+            *(Move(job_id, Event.RERUN, needed=True) for job_id in move.anew),  # pruned meanwhile: it is decided again
+            *(Move(job_id, Event.OPERATOR_RETRY) for job_id in move.retry),
+            *(Move(job_id, Event.CANCEL, stops=move.stop) for job_id in move.cancel),
+        ]
+    if move.end is not None:
+        moves.append(Move(move.flow, _ENDS[move.end], error=move.error))
     return Change(_writes(move, found), [Expect(PLAN, move.flow, move.version)], move.heard, moves,
                   unless_news_of=move.flow if move.rests else "")
 
@@ -150,10 +152,13 @@ def _change(move: FlowMove, found: Mapping[str, JobRecord]) -> Change:
 def _writes(move: FlowMove, found: Mapping[str, JobRecord]) -> list[Put | Drop | Sweep]:
     if move.plan is None:
         return [Drop(PLAN, move.flow), Sweep(RESULT, move.flow + MEMBER, prefix=True)]
+    usual: list[Put | Drop | Sweep] = [put_plan(move.flow, move.plan, round(move.look_s * 1000), from_now=True)]
+    usual += [put_result(job_id, AckChanges(n)) for n, job_id in move.keep]
+    if not (move.found or move.anew):
+        return usual
     records = [found[job_id] for job_id in move.found if job_id in found]
     return [
-        put_plan(move.flow, move.plan, round(move.look_s * 1000))._replace(from_now=True),
-        *(put_result(job_id, AckChanges(n)) for n, job_id in move.keep),
+        *usual,
         *(put_result(one.id, one.result or b"") for one in records if one.state is JobState.COMPLETED),
         *(Drop(kind, job_id) for job_id in move.anew for kind in (RESULT, AWAITS, PROGRESS)),  # the last write counts
         *(Sweep(STEP, job_id) for job_id in move.anew),

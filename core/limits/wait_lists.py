@@ -72,6 +72,7 @@ def line_of(about: KeySpec, key: str | None) -> str:
     return f"{TENANT}{about.queue} {about.tenant.name if about.tenant else ''}"
 
 
+@lru_cache(maxsize=4096)
 def key_of_line(line: str) -> str | None:
     """Return the key that a wait list belongs to, if any."""
     if line.startswith(SHARE):

@@ -133,7 +133,7 @@ def _kept(news: Sequence[JobChange]) -> tuple[tuple[int, str], ...]:
 
 def all_to_look_at(found: FlowChanges) -> list[str]:
     """Apply `to_look_at` to the workflows due for a check, except those with new changes, as more may follow."""
-    looks = found.looks - flows_of(found.news).keys()
+    looks = found.looks and found.looks - flows_of(found.news).keys()
     return [job_id for row in found.flows if row.flow in looks for job_id in to_look_at(row)]
 
 

@@ -57,7 +57,9 @@ def test_many_jobs_are_released_as_single_ones_are(rig: Rig):
         return Move(job_id, Event.LET_IN, needed=True, leaves=LINE, place=pushed_ms - 7 if "early" in job_id else 0)
 
     def release(ids):
-        noted = rig.store.note([Change(moves=[move(job_id)]) for job_id in ids], rig.epoch)
+        # With an owner, Redis loads the job whole.
+        noted = rig.store.note([Change(moves=[move(job_id)], owner=job_id * (len(ids) == 1)) for job_id in ids],
+                               rig.epoch)
         assert noted.done == tuple(not job_id.endswith(("elsewhere", "ready")) for job_id in ids)
         return noted.ready
 

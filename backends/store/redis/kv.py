@@ -64,8 +64,11 @@ def pack_change(change: Change) -> tuple[object, ...]:
     """Encode a change for `lua/noting.lua`."""
     moves = [(one.job_id, EVENT_NUMBERS[one.event], round(one.delay_s * 1000), one.error or b"", one.needed, one.stops,
               one.leaves, one.line, one.place) for one in change.moves]
+    usual = [_write(one) for one in change.writes], list(change.expects), list(change.hears), moves
+    if not any(change[len(usual):]):
+        return usual
     return (
-        [_write(one) for one in change.writes], [tuple(one) for one in change.expects], list(change.hears), moves,
+        *usual,
         [(job_id, int(state), data or b"") for job_id, state, data in change.tells],
         pack_jobs(change.jobs) if change.jobs else (), change.fresh,
         change.run is not None and (change.run[0], parts_of(change.run[1]), change.run[0] in noted_jobs([change])),

@@ -53,8 +53,16 @@ end
 local format = string.format
 local WHOLE_NUMBER = format('%d', 2 ^ 40) == '1099511627776' and '%d' or '%.0f'
 
-local function exactly(number)
-  return format(number < 2 ^ 62 and number > -2 ^ 62 and number % 1 == 0 and WHOLE_NUMBER or '%.0f', number)
+local exactly
+do
+  local last, text  -- the jobs of one operation mostly get the same numbers
+  function exactly(number)
+    if number ~= last then
+      last = number
+      text = format(number < 2 ^ 62 and number > -2 ^ 62 and number % 1 == 0 and WHOLE_NUMBER or '%.0f', number)
+    end
+    return text
+  end
 end
 
 -- Lua passes some thousands of arguments at most.

@@ -107,13 +107,17 @@ do
     return false
   end
 
+  -- The fields of a job that has never run. With them, its own table would be twice as large.
+  local UNRUN = {__index = {attempts = 0, losses = 0, doubts = 0, step = 0, flags = 0, finished = 0, end_flags = 0,
+    kept = 0, epoch = 0, hand = 0, place_in_hand = 0, done = 0, node = '', assigned = 0, taken = 0, started = 0}}
+
   local function build(run, data, pack, over, moved, life_data, queue, line)
     local first, till = span_of(run)
     life_data = till - first == 1 and life_data
-    local r = {run = run, id = id_in(run), key = cut(run, 1, 18), first = first, jobs = till - first,
+    local r = setmetatable({run = run, id = id_in(run), key = cut(run, 1, 18), first = first, jobs = till - first,
       many = of_many(run), data = data, moved = moved, life = life_data,
-      attempts = 0, losses = 0, doubts = 0, step = 0, flags = 0, finished = 0, end_flags = 0, kept = 0, epoch = 0,
-      hand = 0, place_in_hand = 0, done = 0, node = '', assigned = 0, taken = 0, started = 0}
+      -- Named here so that the table need not grow.
+      state = nil, pack = nil, queue = nil, unique = nil, options = nil, due = nil, expires = nil, line = nil}, UNRUN)
     local life = read_life(life_data)
     if life then
       r.attempts, r.losses, r.doubts, r.step, r.flags = unpack(life, 1, 5)
@@ -237,7 +241,7 @@ do
     end
     local _, ends, moved, lives = read_runs(runs, found)
     for i, run in ipairs(runs) do BY_ID[cut(run, 23)] = job_from(run, found[i], packs[i], ends[i], moved[i], lives[i]) end
-    look_in_packs(absent)
+    if absent[1] then look_in_packs(absent) end
     for i, id in ipairs(ids) do jobs[i] = BY_ID[id] end
     return jobs
   end

@@ -3,8 +3,8 @@ local function begins(line, prefix)
   return cut(line, 1, #prefix) == prefix
 end
 
-local function state_in(line)
-  if not begins(line, '/') or begins(line, LINE_ALONE) then return READY end
+local function state_in(line)  -- 47 is '/'
+  if byte(line) ~= 47 or begins(line, LINE_ALONE) then return READY end
   return begins(line, LINE_WAITING) and WAITING or DELAYED
 end
 

@@ -1,11 +1,13 @@
--- needs: changing, note_row, noting
+-- needs: changing, note_row, noting, new_waiters
 -- A key-value write that moves jobs. A: see noting.lua. A move is {id, event, delay in ms, error, needed, stops, old
 -- wait list, new wait list, position}.
 -- Returns whether each change was applied, the version, the time, and how many jobs became ready.
 if A[1] and not leads(A[1][1], A[1][2]) then return stale() end
-local ids, JOBS, ready = {}, {}, 0
+local ids, JOBS, ready = {}, new_waiters(A[2]), 0
 for _, change in ipairs(A[2]) do
-  for _, one in ipairs(change[4]) do ids[#ids + 1] = one[1] end
+  for _, one in ipairs(change[4]) do
+    if not JOBS[one[1]] then ids[#ids + 1] = one[1] end
+  end
 end
 for i, r in ipairs(jobs_by_id(ids)) do JOBS[ids[i]] = r end
 
@@ -22,7 +24,11 @@ local function carry_out(one)
   if not r or r.touched then return end
   if r.state == RUNNING and one[6] then return stop(r) end
   local delay = one[2] == E_LET_IN and one[9] ~= 0 and math.min(0, one[9] - NOW) or one[3]  -- as `delay_of`
-  if happens(one) and move(r, one[2], delay, one[4], '', one[8], one[9]) == READY then ready = ready + 1 end
+  if r.is_new then
+    if happens(one) then ready = ready + release(r, NOW + delay) end
+  elseif happens(one) and move(r, one[2], delay, one[4], '', one[8], one[9]) == READY then
+    ready = ready + 1
+  end
 end
 
 local done, held = held_changes(happens)

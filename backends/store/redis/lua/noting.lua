@@ -1,7 +1,7 @@
 -- The shared part of key-value writes, by the rules of core/kv/rules.py. A[1] is {epoch, owner} or false.
 -- A[2] has the changes, each {writes, conditions, change feed numbers to acknowledge, moves, feed entries to add,
 -- groups of jobs, whether all must be new, execution or false, the workflow that must have no other feed entries or '',
--- topics, owner or ''}.
+-- topics, owner or ''}. Trailing fields that are empty are left out.
 -- A condition is {kind, id, version, unexpired}. A write is {kind, id, wait list, position, from now, data or feed
 -- number or false}, {kind, id} for a drop, or {kind, false, wait list, last position, as prefix} for a sweep.
 -- An execution is {id, token, whether the change writes entries that are removed with its job}.
@@ -12,10 +12,22 @@ do
   -- command to key to arguments; changed wait lists
   local LISTS, LINES = {HDEL = {}, HSET = {}, ZREM = {}, ZADD = {}}, {}
 
+  local EMPTY = {__index = {{}, {}, {}, {}, {}, {}, false, false, '', {}, ''}}
+  for _, change in ipairs(A[2]) do setmetatable(change, EMPTY) end
+
   local function append(map, key, one, two)
-    local list = map[key] or {}
-    map[key], list[#list + 1] = list, one
-    list[#list + 1] = two
+    local list = map[key]
+    if list then
+      local n = #list
+      list[n + 1], list[n + 2] = one, two
+    else
+      map[key] = {one, two}
+    end
+  end
+
+  local function note_job(id)
+    local r = job_by_id(id)
+    if r and not has(r.flags, HAS_NOTES) then flag(r, HAS_NOTES) end
   end
 
   local function row_of(key, id)
@@ -68,13 +80,16 @@ do
       local row = row_of(P .. 'notes:' .. one[1], one[2])
       if (row and row[1] or 0) ~= one[3] or (one[4] and (row and row[3] or 0) <= NOW) then return false end
     end
-    local hears = {}
+    local hears = change[9] ~= '' and {}
     for _, n in ipairs(change[3]) do
-      HEARD[n], hears[n] = HEARD[n] or CALL('ZRANGEBYSCORE', P .. 'told', n, n)[1], true
+      HEARD[n] = HEARD[n] or CALL('ZRANGEBYSCORE', P .. 'told', n, n)[1]
       if not HEARD[n] then return false end
+      if hears then hears[n] = true end
     end
-    for _, n in ipairs(change[9] ~= '' and others_of(change[9]) or {}) do
-      if not hears[n] then return false end
+    if hears then
+      for _, n in ipairs(others_of(change[9])) do
+        if not hears[n] then return false end
+      end
     end
     for _, one in ipairs(change[4]) do
       if one[5] and not happens(one) then return false end
@@ -101,9 +116,15 @@ do
     return done, held
   end
 
+  -- Return the sorted set of a wait list that is to change.
+  local function set_of(key, line)
+    local set = key .. ':in:' .. line
+    LINES[set] = LINES[set] or {key, line}
+    return set
+  end
+
   local function leaves(key, id, line)
-    append(LISTS.ZREM, key .. ':in:' .. line, id)
-    LINES[key .. ':in:' .. line] = {key, line}
+    append(LISTS.ZREM, set_of(key, line), id)
   end
 
   local function sweep(key, one)
@@ -118,6 +139,14 @@ do
     end
   end
 
+  local last_line, last_place, last_data, last_packed
+  local function packed_row(line, place, data)
+    if line ~= last_line or place ~= last_place or data ~= last_data then
+      last_line, last_place, last_data, last_packed = line, place, data, cmsgpack.pack({VERSION, line, place, data})
+    end
+    return last_packed
+  end
+
   local function put_or_drop(key, id, one)
     local old, line, data = row_of(key, id), one[3], one[6]
     if old and old[2] ~= line then leaves(key, id, old[2]) end
@@ -126,9 +155,8 @@ do
     data = data or (old and old[4])
     if not data then return end
     local place = one[4] + (one[5] and NOW or 0)
-    append(LISTS.HSET, key, id, cmsgpack.pack({VERSION, line, place, data}))
-    append(LISTS.ZADD, key .. ':in:' .. line, exactly(place), id)
-    LINES[key .. ':in:' .. line] = {key, line}
+    append(LISTS.HSET, key, id, packed_row(line, place, data))
+    append(LISTS.ZADD, set_of(key, line), exactly(place), id)
   end
 
   -- Do all reads and type checks, since nothing may fail afterwards. A job's first entry needs a `flush`.
@@ -141,10 +169,8 @@ do
         if one[2] then last[key][one[2]] = one else sweep(key, one) end
       end
       for _, n in ipairs(change[3]) do append(LISTS.ZREM, P .. 'told', HEARD[n]) end
-      for _, id in ipairs({change[8] and change[8][3] and change[8][1] or '', change[11]}) do
-        local r = id ~= '' and job_by_id(id)
-        if r and not has(r.flags, HAS_NOTES) then flag(r, HAS_NOTES) end
-      end
+      if change[8] and change[8][3] and change[8][1] then note_job(change[8][1]) end
+      if change[11] ~= '' then note_job(change[11]) end
       for _, topic in ipairs(change[10]) do RINGS[topic] = true end
     end
     for key, writes in pairs(last) do

@@ -20,10 +20,12 @@ end
 -- Add a range to a wait list at `place`, or remove it if that is nil.
 local function stand_run(run, line, queue, place, jobs)
   local score = place and exactly(place)
-  list_run(P .. 'waits:' .. line, run, score, jobs)
+  local key = P .. 'waits:' .. line
+  list_run(key, run, score, jobs)
+  if line == queue then return end
   if line == LINE_LATER then list_run(P .. 'later:' .. queue, run, score, jobs) end
   if begins(line, LINE_FOR_GATE) then list_run(P .. 'asks:' .. queue, run, place and 0, jobs) end
-  if begins(line, '/') then NAMED[P .. 'waits:' .. line] = {P .. 'waits', line} end
+  if not NAMED[key] and begins(line, '/') then NAMED[key] = {P .. 'waits', line} end
 end
 
 local touch, flush, drop_run

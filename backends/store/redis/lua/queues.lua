@@ -21,10 +21,8 @@ local function any_waits()
   return false
 end
 
--- Send the pending notifications. Notify the waiting leader of a ready job in a queue that it saw empty or, with
--- `room`, of any ready job.
-local function wake(room)
-  for topic in pairs(RINGS) do ring(topic) end
+-- Notify the waiting leader of a ready job in a queue that it saw empty or, with `room`, of any ready job.
+local function wake_leader(room)
   if STORE[5] ~= '1' then return false end
   local fresh = false
   for name in pairs(MADE_READY) do
@@ -38,4 +36,11 @@ local function wake(room)
   CALL('HSET', KEYS[1], 'waiting', '0')
   ring('leader')
   return true
+end
+
+-- Do that, and send the pending notifications. In this order, a workflow's first jobs don't wait for its plan.
+local function wake(room)
+  local rang = wake_leader(room)
+  for topic in pairs(RINGS) do ring(topic) end
+  return rang
 end

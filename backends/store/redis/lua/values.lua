@@ -4,7 +4,7 @@ local HAS_RESULT, FREE_ID = 1, 2  -- flags in `ends`
 local WHOLE = '00000001'  -- `first` and `till` of a batch of one
 
 local function has(flags, flag)
-  return math.floor(flags / flag) % 2 == 1
+  return flags % (2 * flag) >= flag
 end
 
 local function with(flags, flag)
@@ -25,7 +25,7 @@ end
 
 -- Return true for a range of a multi-job batch, whose id is a prefix and a star.
 local function of_many(run)
-  return byte(run, -1) == 42 and #run == 51
+  return #run == 51 and byte(run, -1) == 42
 end
 
 -- `first` and `till`.
@@ -103,12 +103,13 @@ do
       and bodies == 'number' and pack[14] >= 1 and pack[14] % 1 == 0 and pack or nil
   end
 
-  -- For hot paths: in a batch without a unique key or limits, validate only the options and bodies. The receiver
+  -- For hot paths: in a batch without a unique key, validate only the key spec, options and bodies. The receiver
   -- validates the rest.
   function glance(data)
     local fine, pack = pcall(unpack_list, data)
-    return fine and type(pack) == 'table' and pack[2] == 0 and pack[3] == 1 and pack[10] == '' and pack[11] == false
-      and type(pack[12]) == 'string' and type(pack[14]) == 'string' and pack or read_pack(data)
+    return fine and type(pack) == 'table' and pack[2] == 0 and pack[3] == 1 and pack[10] == ''
+      and (pack[11] == false or type(pack[11]) == 'string') and type(pack[12]) == 'string'
+      and type(pack[14]) == 'string' and pack or read_pack(data)
   end
 
   -- {epoch, queue, pool, assigned, taken, started, range, result TTL or -1}
@@ -126,10 +127,15 @@ do
   end
 
   -- {attempts, losses, doubts, step, flags, due, …}
-  local LIFE_NUMBERS, LIFE_STRINGS = {1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12, 13, 14}, {11}
+  -- Jobs that became ready together have equal rows, which share one list.
+  local LIFE_NUMBERS, LIFE_STRINGS, last_data, last_life = {1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12, 13, 14}, {11}, nil, nil
   function read_life(data)
-    local life = read(data, LIFE_NUMBERS, LIFE_STRINGS)
-    return life and (life[4] == 0 or life[4] == 1) and life or nil
+    if not data then return nil end
+    if data ~= last_data then
+      local life = read(data, LIFE_NUMBERS, LIFE_STRINGS)
+      last_data, last_life = data, life and (life[4] == 0 or life[4] == 1) and life or nil
+    end
+    return last_life
   end
 
   -- Return a range's wait list, or its session and assignment.

@@ -16,9 +16,10 @@ local function list_in(where, key)
 end
 
 local function add(where, key, one, two)
-  local list = list_in(where, key)
-  list[#list + 1] = one
-  if two ~= nil then list[#list + 1] = two end
+  local list = where[key] or list_in(where, key)
+  local n = #list
+  list[n + 1] = one
+  if two ~= nil then list[n + 2] = two end
 end
 
 local function count(key, field, n)
@@ -124,7 +125,11 @@ do
     end
     for key, n in pairs(MORE) do write_more(key, n) end
     for key, one in pairs(NAMED) do
-      if CALL('EXISTS', key) == 1 then CALL('ZADD', one[1], 0, one[2]) else CALL('ZREM', one[1], one[2]) end
+      if ZPUT[key] then
+        CALL('ZADD', one[1], 0, one[2])
+      elseif CALL('EXISTS', key) == 0 then
+        CALL('ZREM', one[1], one[2])
+      end
     end
     if STORE[8] then note_holders() end
     if #NEWS > 0 then ring('flows') end

@@ -1,0 +1,56 @@
+-- Hot path of admission and workflows, as kv_jobs.py in SQL: a batch of one that has never left its first wait list
+-- becomes ready without being loaded.
+local new_waiters, release
+do
+  local LIVES, MOVED = {}, {}  -- encoded rows, by due time and by queue
+
+  -- Return the event of each job that the changes only make ready at once, and these jobs' ids.
+  local function releases(changes)
+    local events, ids = {}, {}
+    for _, change in ipairs(changes) do
+      if change[8] or change[11] ~= '' then return {}, {} end
+      for _, one in ipairs(change[4]) do
+        local id, event = one[1], one[2]
+        if events[id] == nil and one[3] == 0 and (event == E_LET_IN or event == E_BEGIN) then
+          events[id], ids[#ids + 1] = event, id
+        else
+          events[id] = false
+        end
+      end
+    end
+    return events, ids
+  end
+
+  -- Return such jobs by id, with the fields that `happens` and `release` need.
+  function new_waiters(changes)
+    local events, ids = releases(changes)
+    local found, keys, jobs = {}, {}, {}
+    for i, data in ipairs(fields(P .. 'packs', ids)) do
+      local id, pack = ids[i], data and glance(data)
+      if pack and events[id] and pack[3] == 1 and pack[9] == 0 and type(pack[1]) == 'number' and type(pack[4]) == 'string'
+        and type(pack[6]) == 'number' and type(pack[13]) == 'string' and begins(pack[13], LINE_WAITING)
+        and (events[id] == E_LET_IN or not pack[11]) then
+        local run, n = run_of(pack[1], id), #found + 1
+        keys[n] = cut(run, 1, 18)
+        found[n] = {is_new = true, id = id, run = run, key = keys[n], pack = pack, state = WAITING, step = 0, line = pack[13]}
+      end
+    end
+    local ends, moved, lives = fields(P .. 'ends', keys), fields(P .. 'moved', keys), lives_of(keys)
+    for i, r in ipairs(found) do
+      if not (ends[i] or moved[i] or lives[i]) then jobs[r.id] = r end
+    end
+    return jobs
+  end
+
+  -- Make it ready, as `move` and `flush` would. Return 1.
+  function release(r, due)
+    local queue = r.pack[4]
+    stand_run(r.run, r.line, queue, nil, 1)
+    stand_run(r.run, queue, queue, due - r.pack[6] * queue_of(queue).aging, 1)
+    MADE_READY[queue], MOVED[queue] = true, MOVED[queue] or cmsgpack.pack({queue})
+    LIVES[due] = LIVES[due] or cmsgpack.pack({0, 0, 0, 0, 0, due, 0, 0, 0, 0, '', 0, 0, 0})
+    add(PUT, P .. 'moved', r.key, MOVED[queue])
+    add(PUT, P .. 'lives', r.key, LIVES[due])
+    return 1
+  end
+end
