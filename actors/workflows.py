@@ -116,7 +116,6 @@ class Advanced(NamedTuple):
         ended: The workflows that ended, with their outcomes.
         next_s: Seconds until a wake-up may be due without a notification, or None.
         logged: Saga events to log.
-        woke_parent: A job that waited for its child became ready.
     """
 
     ready: int
@@ -125,7 +124,6 @@ class Advanced(NamedTuple):
     ended: tuple[tuple[str, FlowEnd], ...] = ()
     next_s: float | None = None
     logged: Sequence[Logged] = ()
-    woke_parent: bool = False
 
 
 def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] = (),
@@ -146,7 +144,7 @@ def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] =
     parents += wake_parents(store, epoch, early_calls(done.ended), found.now_ms)
     woken = wake(store, epoch, found.calls, found.now_ms)
     done = done._replace(ready=done.ready + parents + woken.ready, goes_on=done.goes_on or woken.goes_on,
-                         next_s=woken.next_s, woke_parent=parents > 0)
+                         next_s=woken.next_s)
     if found.saga_ms is not None and found.saga_ms <= found.now_ms:
         done = done._replace(goes_on=True, logged=check_sagas(cast("JobStore", store), epoch))
     elif found.saga_ms is not None:
@@ -200,7 +198,7 @@ class Flows:
         self._again: frozenset[str] = frozenset()
         self._admission = AdmissionControl(parts.store)
         self._gathers_until_s = 0.0
-        self._woke_parent = False
+        self._ready = 0
 
     def begin(self) -> None:
         """Reset for a new term."""
@@ -210,10 +208,10 @@ class Flows:
         """See `AdmissionControl.has_let_in`."""
         return self._admission.has_let_in()
 
-    def has_woken_parent(self) -> bool:
-        """Return whether a job that waited for its child became ready since the last call."""
-        woke, self._woke_parent = self._woke_parent, False
-        return woke
+    def made_ready(self) -> int:
+        """Return how many jobs became ready since the last call."""
+        ready, self._ready = self._ready, 0
+        return ready
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """See `AdmissionControl.plan`."""
@@ -225,7 +223,7 @@ class Flows:
             return max(left_s, GATHER_S)
         again, self._again = self._again, frozenset()
         done = advance(self._parts.store, epoch, limit, again, self._admission)
-        self._again, self._woke_parent = done.again, done.woke_parent
+        self._again, self._ready = done.again, done.ready
         self._gathers_until_s, self._admission.gather_s = self._parts.clock.boot_s() + self._admission.gather_s, 0.0
         for flow, end in done.ended:
             if end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP):

@@ -3,9 +3,11 @@
 from functools import partial
 from types import SimpleNamespace
 
+import pytest
+
 from callboard.actors.dispatcher import Dispatcher
 from callboard.core.leader.dispatch import Dispatch
-from callboard.core.messages import FlowsDue
+from callboard.core.messages import FlowsDue, Notified
 from callboard.core.records import Epoch
 
 
@@ -15,14 +17,31 @@ def test_workflows_are_looked_after_again_when_the_renewal_of_the_term_was_late(
     leader = SimpleNamespace(_epoch=Epoch(1, "boot-1"), _trusted=lambda: False, _check_sessions_s=lambda: 0.5,
                              later=lambda delay_s, message: told.append((delay_s, message)))
     leader._chore = partial(Dispatcher._chore, leader)
-    leader._flows = SimpleNamespace(has_let_in=lambda: False, has_woken_parent=lambda: False)
+    leader._flows = SimpleNamespace(has_let_in=lambda: False, made_ready=lambda: 0)
     Dispatcher.flows_due(leader, FlowsDue())
     assert told == [(0.5, FlowsDue())]
 
 
-def test_a_woken_parent_is_assigned_without_a_survey_or_a_notification():
+def leader_that_made(ready, rounds, *, let_in=False):
+    return SimpleNamespace(_chore=lambda *_: None, _state=Dispatch(), _round=lambda **how: rounds.append(how),
+                           _flows=SimpleNamespace(has_let_in=lambda: let_in, made_ready=lambda: ready),
+                           _notifications=7, _answered=None)
+
+
+@pytest.mark.parametrize(("ready", "let_in", "at_once"), [(1, False, True), (2, False, False), (1, True, False)])
+def test_jobs_are_assigned_ahead_of_their_notification_and_a_single_one_without_a_survey(ready, let_in, at_once):
     rounds = []
-    leader = SimpleNamespace(_chore=lambda *_: None, _state=Dispatch(), _round=lambda **how: rounds.append(how),
-                             _flows=SimpleNamespace(has_let_in=lambda: False, has_woken_parent=lambda: True))
+    Dispatcher.flows_due(leader_that_made(ready, rounds, let_in=let_in), FlowsDue())
+    assert rounds == [{"at_once": at_once}]
+
+
+@pytest.mark.parametrize("newer", [0, 1])
+def test_a_notification_needs_a_round_only_if_it_is_newer_than_that_one(newer):
+    rounds = []
+    leader = leader_that_made(1, rounds)
     Dispatcher.flows_due(leader, FlowsDue())
-    assert rounds == [{"at_once": True}]
+    leader._notifications += newer
+    Dispatcher.rung(leader, Notified())
+    assert len(rounds) == 1 + newer
+    Dispatcher.rung(leader, Notified())
+    assert len(rounds) == 2 + newer

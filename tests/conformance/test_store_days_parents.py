@@ -56,7 +56,7 @@ def test_the_round_that_ends_a_child_wakes_its_parent(days, divisor, result):
     job_id = days.queue.push(parent.bind(divisor))
     finish_ready(days)
     finish_ready(days)
-    assert (one_round(days).woke_parent, days.rig.state(job_id), calls(days)) == (True, JobState.READY, ())
+    assert (one_round(days).ready, days.rig.state(job_id), calls(days)) == (1, JobState.READY, ())
     assert (days.work(), days.result(job_id)) == (1, result)
 
 
