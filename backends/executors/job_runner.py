@@ -13,6 +13,7 @@ from callboard.backends.executors.durable.job_steps import (
     result_aside,
     steps_at_end,
     steps_begun,
+    steps_of_first_run,
     steps_of_run,
     throttle,
 )
@@ -137,7 +138,8 @@ class Run:
         context = JobContext(
             id_after(job.id, self.index - batch.first), token, batch.definition.name, job.queue, job.attempt,
             job.losses, batch.timeout_s, self.started_ns / NS + batch.timeout_s, options.get("headers", {}), report,
-            options.get("tags", ()), steps_of_run, options.get("tenant"), job.at_most_once, options.get("serial"),
+            options.get("tags", ()), steps_of_first_run if job.first_run else steps_of_run, options.get("tenant"),
+            job.at_most_once, options.get("serial"),
         )
         follow_timeouts()  # a plain job may start an event loop of its own
         first: JobContext = vars(self).setdefault("made", context)

@@ -31,8 +31,11 @@ class ChildWorkflows(Protocol):
         ...
 
     def push(self, child_id: str, what: object, parent: JobContext, options: Mapping[str, Any],
-             link: Callable[[str], None]) -> None:
-        """Push a child unless it exists. `link` is called first, with the name of its last step."""
+             link: Callable[[str], None]) -> str:
+        """Push a child unless it exists, and return its name if it is a single job.
+
+        `link` is called first, with the name of its last step.
+        """
         ...
 
     def compensation(self, what: object, parent: JobContext, options: Mapping[str, Any]) -> NewJob:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.system import WINDOWS, readable
 from callboard.backends.waker import Waker
+from callboard.core.execution.stop_signal import stop_sign
 
 if TYPE_CHECKING:
     import asyncio
@@ -65,6 +66,12 @@ class NodeStopSignal:
         finally:
             loop.remove_reader(fd)
             os.close(fd)
+
+
+def node_signal() -> NodeStopSignal | None:
+    """Return the signal of this process's node. None means that a test runs the jobs, and may control the clock."""
+    sign = stop_sign()
+    return sign if isinstance(sign, NodeStopSignal) else None
 
 
 def _note(shown: asyncio.Future[None]) -> None:

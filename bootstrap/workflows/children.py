@@ -9,7 +9,7 @@ from callboard.backends.executors.durable.step_memory import store_of_jobs
 from callboard.core.definitions.definition import BoundJob
 from callboard.core.errors import InvalidArgument, JobFailed, PermanentError
 from callboard.core.job import Job
-from callboard.core.kv.children import parent_of
+from callboard.core.kv.children import ONLY_STEP, parent_of
 from callboard.core.kv.events import CHILD
 from callboard.core.kv.sagas import undo_workflow_id
 from callboard.core.limits.wait_lists import serial_key
@@ -59,7 +59,7 @@ def _as_workflow(what: object, parent: JobContext, options: Mapping[str, Any],
     else:
         job = bound_job(what)
         own: dict[str, Any] = {"result_ttl": RESULT_TTL_S, **options}
-        flow, given = Workflow(job.definition.plain_name).add("job", job, **own), {}
+        flow, given = Workflow(job.definition.plain_name).add(ONLY_STEP, job, **own), {}
     if parent.tenant and "tenant" not in options and not all(one.options.tenant for one in flow.definitions):
         given["tenant"] = parent.tenant
     return flow, given
@@ -87,11 +87,12 @@ class _Linked(NamedTuple):
 
 
 def push(child_id: str, what: object, parent: JobContext, options: Mapping[str, Any],
-         link: Callable[[str], None]) -> None:
-    """Push a child, unless it exists. `link` gets the name of its last step first. Raises as `Queue.push`."""
+         link: Callable[[str], None]) -> str:
+    """See `ChildWorkflows`. Raises as `Queue.push`."""
     flow, given = _as_workflow(what, parent, options, "job.run")
     given["id"] = child_id
     Queue(store_of_jobs(), "", parent.queue).push(_Linked(flow, link, parent.serial), **given)
+    return "" if _is_workflow(what) else flow.definitions[0].name
 
 
 def compensation(what: object, parent: JobContext, options: Mapping[str, Any]) -> NewJob:

@@ -48,6 +48,7 @@ _KINDS: Final = {SLEEP: "sleep", EVENT: "event", CHILD: "run", FIRST: "first", U
 _ROOMY_BYTES: Final = 64 << 10
 """Version 0.2 takes a page of up to this size for the last one."""
 _SMALL_BYTES: Final = 1 << 10
+_HEADER_BYTES: Final = 3
 
 
 class Begun(NamedTuple):
@@ -143,6 +144,8 @@ def with_entries(pages: Sequence[dict[str, bytes]], new: Mapping[str, bytes],
 
     Each write has the whole last page, so that is closed early if `all_read_small` says that all nodes can read on.
     """
+    if _size_max_bytes(pages[-1]) + _size_max_bytes(new) <= _SMALL_BYTES:  # the usual case needs no encoding
+        return [{**pages[-1], **new}]
     size_bytes = len(pack_steps(pages[-1], ""))
     if size_bytes > _ROOMY_BYTES or (size_bytes > _SMALL_BYTES and any(SMALL_PAGES in page for page in pages)):
         return [pages[-1], *with_entries([{}], new)]
@@ -157,6 +160,12 @@ def with_entries(pages: Sequence[dict[str, bytes]], new: Mapping[str, bytes],
         else:
             made.append({name: data})
     return made
+
+
+def _size_max_bytes(page: Mapping[str, bytes]) -> int:
+    """Return an upper bound for the encoded size of a page of up to `_SMALL_BYTES`."""
+    names = "".join(page).encode(errors="replace")
+    return len(names) + sum(map(len, page.values())) + _HEADER_BYTES * (2 * len(page) + 1)
 
 
 def _fits(page: Mapping[str, bytes]) -> bool:

@@ -12,7 +12,7 @@ from callboard.core.errors import CodecError
 from callboard.core.kv.events import CHILD
 from callboard.core.kv.runs import DATA
 from callboard.core.kv.values import ByIds, InList, Put
-from callboard.core.storage.ids import flow_of
+from callboard.core.storage.ids import MEMBER, flow_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
 ANCESTORS_MAX: Final = 10
 """Ancestors whose events a child receives: the topmost one, and the nearest ones."""
+ONLY_STEP: Final = "job"
+"""The step of the workflow that wraps a single job."""
 _PREFIX: Final = "parent "
 _PLACE: Final = 1 << 39  # apart from the job's other data
 
@@ -40,6 +42,11 @@ class Link(NamedTuple):
     name: str = ""
     boxes: Sequence[str] = ()
     last_step: str = ""
+
+
+def only_job_of(child: str) -> str:
+    """Return the id of the job in a child that wraps a single one."""
+    return f"{child}{MEMBER}{ONLY_STEP}"
 
 
 def put_link(link: Link) -> Put:

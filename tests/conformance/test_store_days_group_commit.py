@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
+from queue import SimpleQueue
 
 import pytest
 from kit import eventually
 
-from callboard.backends.executors.durable.group_commit import SHARES_MAX_BYTES, group_commit
+from callboard.backends.executors.durable.group_commit import SHARES_MAX_BYTES, _gather, group_commit
 from callboard.backends.executors.durable.step_memory import StepMemory, jobs_come_from
 from callboard.backends.store.sql.kv import KvPart
 from callboard.core.errors import StaleToken, StoreError, StoreUnavailable
@@ -80,6 +82,15 @@ def test_a_group_with_first_and_later_steps_tells_each_job_of_its_own_watcher(sl
         monkeypatch.delattr(KvPart, "note")  # one statement does it
     assert slots.run() == [True] * JOBS
     assert (slots.sizes, rung) == ([1, 1, JOBS - 2], ["job-job-5"])
+
+
+def test_the_writer_waits_for_the_jobs_that_it_expects_but_not_beyond_its_time():
+    waiting = SimpleQueue()
+    waiting.put("first")
+    threading.Timer(0.01, waiting.put, ["second"]).start()
+    assert _gather(waiting, 2, time.monotonic() + WAIT_S) == ["first", "second"]
+    waiting.put("third")
+    assert _gather(waiting, 2, time.monotonic()) == ["third"]
 
 
 def test_a_large_step_has_its_own_commit(slots):

@@ -4,24 +4,29 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.durable.event_waits import Receive
 from callboard.backends.executors.durable.step_memory import store_of_jobs
 from callboard.backends.executors.durable.waits import Checkpoint, Wait, timeout_at_ms
 from callboard.backends.executors.ports import providers
+from callboard.backends.executors.stop_signal import node_signal
+from callboard.backends.system import NS, boot_ns
 from callboard.core.definitions.definition import BoundJob
 from callboard.core.errors import InvalidArgument, JobFailed, ResultLost
 from callboard.core.execution import memory
 from callboard.core.execution.memory import Begun, pack_numbers
 from callboard.core.execution.result import decode_result, encode_returned
 from callboard.core.execution.result_types import child_result, winner_in
+from callboard.core.execution.slot_wait import SlotWait
 from callboard.core.execution.steps import step_name
-from callboard.core.kv.children import Link, put_link
+from callboard.core.kv.children import Link, only_job_of, put_link
 from callboard.core.kv.events import Awaited, WaitKind
 from callboard.core.kv.sagas import COMPENSATIONS_MAX, put_undo
 from callboard.core.kv.values import Change, Move
-from callboard.core.lifecycle import Event
+from callboard.core.kv.workflow_results import early_result
+from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import JobState
 from callboard.core.storage.ids import EVENT_NAME
 
@@ -30,9 +35,16 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.durable.run_state import Call
     from callboard.backends.executors.durable.waits import Rank, Seen
+    from callboard.backends.executors.stop_signal import NodeStopSignal
+    from callboard.core.records import JobRecord
 
 CHOICES_MAX: Final = 100
 _FINAL_ENDS: Final = frozenset(event.value for event in (Event.FAIL, Event.FAIL_TO_HOOK, Event.QUARANTINE))
+
+
+@lru_cache(maxsize=1024)
+def _slot_wait(_name: str) -> SlotWait:
+    return SlotWait()
 
 
 class Child(Checkpoint):
@@ -45,6 +57,7 @@ class Child(Checkpoint):
         super().__init__(call)
         self._what = what
         self._options = dict(options)
+        self._pushed_name = ""  # of a single job that this call has pushed
         self._policy = self._options.pop("parent_close_policy", None) or "abandon"
         if self._policy not in ("abandon", "cancel"):
             raise InvalidArgument(f"parent_close_policy is 'abandon' or 'cancel', not {self._policy!r}")
@@ -58,7 +71,8 @@ class Child(Checkpoint):
         """Push the child."""
         if not self.begun.child:
             self.begun = Begun(now_ms, None, providers.child_workflows().new_id())
-        providers.child_workflows().push(self.begun.child, self._what, self.state.context, self._options, self._link)
+        self._pushed_name = providers.child_workflows().push(self.begun.child, self._what, self.state.context,
+                                                             self._options, self._link)
         self.memory.add(memory.PUSHED + self.name, self.begun.pack())
         self.is_new = False
 
@@ -110,6 +124,32 @@ class Child(Checkpoint):
         if record is None:
             return self.begun.since_ms, 0
         return record.finished_ms or 0, record.state is JobState.CANCELLED
+
+    def wait_in_slot(self) -> None:
+        """Poll a single job that was just pushed, and take its result without waiting for the leader."""
+        name, self._pushed_name, stop = self._pushed_name, "", node_signal()
+        if not name or self._policy == "cancel" or self.state.context.at_most_once:  # refused, however short the child
+            return
+        if stop is None or not (wait := _slot_wait(name)).is_due():
+            return
+        begun_ns = boot_ns()
+        job = self._poll(wait, stop, begun_ns)
+        waited_s = (boot_ns() - begun_ns) / NS
+        result = None if job is None else early_result(store_of_jobs(), job)
+        if result is None:
+            wait.failed()
+        else:
+            wait.succeeded(waited_s)
+            self.memory.add(self.name, encode_returned(result or None, None), timed=True)
+
+    def _poll(self, wait: SlotWait, stop: NodeStopSignal, begun_ns: int) -> JobRecord | None:
+        """Return the child's job if it ends in time. A notification would need a connection in each worker process."""
+        store, job_id = store_of_jobs(), only_job_of(self.begun.child)
+        while (pause_s := wait.pause_s((boot_ns() - begun_ns) / NS)) is not None and not stop.seen(pause_s):
+            job = next(iter(store.records([job_id])), None)
+            if job is None or job.state not in LIVE:
+                return job
+        return None
 
     def awaited(self) -> list[Awaited]:
         """See `Wait`."""

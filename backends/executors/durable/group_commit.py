@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import contextvars
 import threading
+import time
+from contextlib import suppress
 from itertools import islice
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import renew_in_children
@@ -24,6 +26,8 @@ if TYPE_CHECKING:
 
 GROUP_MAX: Final = 64
 """The maximum number of jobs' writes in one transaction."""
+GATHER_MAX_S: Final = 0.002
+"""The longest wait for the jobs of the last commit to come back with their next steps."""
 SHARES_MAX_BYTES: Final = 64 << 10
 """The size above which a write gets a transaction of its own."""
 
@@ -100,15 +104,27 @@ def _may_share(changes: Sequence[Change]) -> bool:
 
 def _serve(waiting: SimpleQueue[_Write]) -> None:
     """Commit what has gathered during the previous commit, for as long as the process lives."""
+    expected, until_s = 0, 0.0
     while True:
-        group = [waiting.get()]
-        while len(group) < GROUP_MAX and not waiting.empty():
-            group.append(waiting.get())
+        group = _gather(waiting, expected, until_s)
+        begun_s = time.monotonic()
         try:
             _commit([write for write in group if write.store is group[0].store])
         finally:
+            # Otherwise jobs with short steps would form two groups that take turns, with twice the commits.
+            expected, now_s = (len(group) + waiting.qsize()) * 3 // 4, time.monotonic()
+            until_s = now_s + min(now_s - begun_s, GATHER_MAX_S)
             for write in group:
                 write.done.release()
+
+
+def _gather(waiting: SimpleQueue[_Write], expected: int, until_s: float) -> list[_Write]:
+    """Return the waiting writes, at least one. Until `until_s`, wait for the expected number."""
+    group = [waiting.get()]
+    with suppress(Empty):
+        while len(group) < GROUP_MAX:
+            group.append(waiting.get(len(group) < expected, max(0.0, until_s - time.monotonic())))
+    return group
 
 
 def _commit(group: Sequence[_Write]) -> None:

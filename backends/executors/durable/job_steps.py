@@ -80,7 +80,8 @@ class JobSteps(RunState):
                 if step.may_block:
                     self._waits.block(step)
                 self.commit(step.retrying)
-                self.with_retries(self.memory.write)
+                if self.memory.is_dirty:
+                    self.with_retries(self.memory.write)
                 before = None if self.entity is None else self.entity.snapshot()
                 step.attempt()
                 if self.entity is not None and self.entity.snapshot() != before:
@@ -357,6 +358,13 @@ def steps_of_run(context: JobContext) -> JobSteps:
     """Return the run's steps, created on demand. They are attached to `context.report`, so other runs pay nothing."""
     found = steps_begun(context)
     return vars(context.report).setdefault("steps", JobSteps(context)) if found is None else found
+
+
+def steps_of_first_run(context: JobContext) -> JobSteps:
+    """Do as `steps_of_run` for a job that has nothing stored yet."""
+    steps = steps_of_run(context)
+    steps.memory.starts_empty = True
+    return steps
 
 
 def steps_begun(context: JobContext) -> JobSteps | None:

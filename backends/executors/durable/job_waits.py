@@ -50,8 +50,9 @@ class JobWaits:
         ask = self._state.with_retries
         with self._lock:
             ask(partial(self.prepare, [wait]))
-            if self.rank(wait) is None and self._state.sleeping is None:
-                ask(partial(self.announce, [wait]))
+            for act in (wait.wait_in_slot, partial(self.announce, [wait])):
+                if self.rank(wait) is None and self._state.sleeping is None:
+                    ask(act)
             if self.rank(wait) is None:
                 raise self.fall_asleep(wait.awaited()).leave()
 

@@ -169,7 +169,8 @@ class RunState:
 
     def load(self) -> None:
         """Read the job's memory, once."""
-        self.with_retries(self.memory.read)
+        if not self.memory.is_read:
+            self.with_retries(self.memory.read)
         if self.memory.refusal:
             self.refuse(self.memory.refusal)
         if self.memory.stream_head and self.stream is None:

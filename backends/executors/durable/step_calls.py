@@ -64,7 +64,7 @@ class StepCall(Checkpoint):
     @property
     def may_block(self) -> bool:
         """True if `restore` has to call the store."""
-        return self._retry_s is not None or (not self.has_outcome and self.memory.knows(memory.TRIES + self.call.key))
+        return self._retry_s is not None or (self.memory.knows(memory.TRIES + self.call.key) and not self.has_outcome)
 
     @property
     def is_large(self) -> bool:
@@ -165,10 +165,11 @@ class StepCall(Checkpoint):
         return transaction.outcome()
 
     def _call(self) -> Any:
+        if self._timeout_s is None or inspect.iscoroutinefunction(self._function):
+            return self._function(*self._args, **self._kwargs)
         returned: list[Any] = []
-        timed = self._timeout_s is not None and not inspect.iscoroutinefunction(self._function)
         try:
-            with raising([(self._timeout_s or 0.0, StepTimeout)] if timed else []):
+            with raising([(self._timeout_s, StepTimeout)]):
                 returned.append(self._function(*self._args, **self._kwargs))
         except StepTimeout:
             if not returned:  # else the limit came too late, and the work is done

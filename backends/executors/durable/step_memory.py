@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.ports import providers
-from callboard.backends.system import boot_ns
+from callboard.backends.executors.stop_signal import node_signal
+from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import QueueError, StaleToken, StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.memory import DONE_AT, Begun, numbers_of, reads_small_pages, whole, with_entries
 from callboard.core.execution.result import RESULT_MAX_BYTES
@@ -35,11 +37,16 @@ from callboard.core.storage.ids import flow_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
-    from callboard.core.kv.values import KvEntry, WriteResult
+    from callboard.core.kv.values import Ask, KvEntry, WriteResult
     from callboard.core.ports import JobStore
     from callboard.core.records import Token
 
+CLOCK_MAX_AGE_NS: Final = NS
+"""The age up to which the store's time is estimated from the last write."""
 _own: Final[list[JobStore]] = []
+_SURELY_FITS_BYTES: Final = 1 << 10
+_last_write: Final[list[tuple[JobStore, int, int]]] = []
+"""This process's last write of steps: the store, its time in ms, and this machine's in ns."""
 
 
 @contextmanager
@@ -57,12 +64,6 @@ def store_of_jobs() -> JobStore:
     return _own[-1] if _own else providers.default_store()
 
 
-def _commit(changes: Sequence[Change]) -> WriteResult:
-    from callboard.backends.executors.durable.group_commit import group_commit  # noqa: PLC0415 - most children run no steps
-
-    return group_commit.write(store_of_jobs(), changes)
-
-
 def _is_large(name: str, data: bytes) -> bool:
     return len(data) > RESULT_MAX_BYTES and not name.startswith(OURS)
 
@@ -73,6 +74,7 @@ class StepMemory:
     The memory is stored in pages, so writes are serialised and each one carries all new entries.
 
     Attributes:
+        starts_empty: True if nothing is stored for the job, so that a read would only tell the time.
         read_ms: The store's time when the memory was read.
         boxes: The mailboxes for the job's events: its own, then those of its ancestors, topmost first.
         awaits_version: The version of the entry that lists what the job waits for.
@@ -97,10 +99,11 @@ class StepMemory:
         self._with: list[Put | Move] = []
         self._refused: dict[str, QueueError] = {}
         self.boxes = [flow_of(job_id)]
-        self.is_read = self.is_saga = self._saw_old_node = False
+        self.starts_empty = self.is_read = self.is_saga = self._saw_old_node = False
         self.refusal = ""
         self.stream_head: Sequence[KvEntry] = ()
         self.before_write: Callable[[], None] | None = None
+        self._stores: dict[int, JobStore] = {}  # by process: to look the store up costs a quarter of a step
 
     def read(self, store: JobStore | None = None) -> None:
         """Load the memory, once. Raises StaleToken and store errors."""
@@ -111,10 +114,7 @@ class StepMemory:
         with self._read_lock:
             job_id, store, refused = self._job_id, store or store_of_jobs(), ABSENT
             while not self.is_read:
-                found = store.notes([InList(STEP, job_id), ByIds(AWAITS, [job_id]), ByIds(SAGA, [job_id]),
-                                     ByIds(DATA, [undone_id(job_id), stream_id(job_id)])])
-                self.read_ms, self._read_ns = found.now_ms, boot_ns()
-                pages, awaits, saga, data = found.notes
+                pages, awaits, saga, data = self._entries(store)
                 self.stream_head = [note for note in data if note.id == stream_id(job_id)]
                 self._take_pages(pages)
                 self._kept = whole(self._pages)
@@ -131,6 +131,19 @@ class StepMemory:
                                     run=self.run)
                     self.is_saga = store.note([change]).done[0]
                 self.is_read = self.is_saga or not saga
+
+    def _entries(self, store: JobStore) -> Sequence[Sequence[KvEntry]]:
+        """Return the job's pages, waits, saga and other data, and note the store's time."""
+        job_id = self._job_id
+        asks: list[Ask] = [InList(STEP, job_id), ByIds(AWAITS, [job_id]), ByIds(SAGA, [job_id]),
+                           ByIds(DATA, [undone_id(job_id), stream_id(job_id)])]
+        for written, now_ms, at_ns in _last_write[:] if self.starts_empty and node_signal() else ():
+            if written is store and boot_ns() - at_ns < CLOCK_MAX_AGE_NS:
+                self.read_ms, self._read_ns = now_ms, at_ns
+                return [()] * len(asks)
+        found = store.notes(asks)
+        self.read_ms, self._read_ns = found.now_ms, boot_ns()
+        return found.notes
 
     def _take_pages(self, notes: Sequence[KvEntry]) -> None:
         self._pages = memory_in(self._job_id, notes)
@@ -163,7 +176,7 @@ class StepMemory:
 
     def add(self, name: str, data: bytes, *also: Put | Move, timed: bool = False) -> None:
         """Add an entry, and what is to be written with it. Raises PayloadTooLarge where no page has room for it."""
-        if not _is_large(name, data):
+        if (len(data) > _SURELY_FITS_BYTES or not name.isascii()) and not _is_large(name, data):
             pack_steps({name: data}, name)
         with self._lock:
             if timed:
@@ -230,13 +243,22 @@ class StepMemory:
         change = Change(puts, [Expect(STEP, page_id(job_id, last), self._version)], run=self.run,
                         moves=tuple(one for one in also if isinstance(one, Move)), rings=(TOPIC,) * begins_saga)
         unwatched = Change(expects=[Expect(STEP, watched_id(job_id), ABSENT)])
-        noted = _commit([change, unwatched])
+        noted = self._commit([change, unwatched])
         if not noted.done[1]:
             store_of_jobs().ring(f"job-{job_id}")
         if noted.done[0]:
             self._pages[last:], self._version = pages, noted.version
             self.is_saga |= begins_saga
         return noted.done[0]
+
+    def _commit(self, changes: Sequence[Change]) -> WriteResult:
+        from callboard.backends.executors.durable.group_commit import group_commit  # noqa: PLC0415 - most children run no steps
+
+        store = self._stores.pop(pid := os.getpid(), None) or store_of_jobs()
+        noted = group_commit.write(store, changes)
+        self._stores[pid] = store  # not after an error: the job may have closed it
+        _last_write[:] = [(store, noted.now_ms, boot_ns())]
+        return noted
 
     def _all_read_small(self) -> bool:
         self._saw_old_node = self._saw_old_node or not all(

@@ -112,6 +112,9 @@ class Wait:
         until_ms = self.begun.until_ms
         return (until_ms, NUMBER_MAX) if until_ms is not None and until_ms <= seen.now_ms else None
 
+    def wait_in_slot(self) -> None:
+        """Wait briefly for its outcome, if that may spare the job a sleep."""
+
     def awaited(self) -> list[Awaited]:
         """Return the wake-up conditions to store while the job sleeps."""
         return [Awaited(WaitKind.TIME, self.name, self.begun.since_ms, self.begun.until_ms, self.job_id)]

@@ -115,7 +115,7 @@ class JobRow:
             self.ref, job.id, token, job.name, job.queue, job.body,
             attempt_number(self.attempts, self.step), self.losses, self.step, job.max_attempts, job.timeout_s,
             job.backoff, self.error, job.has_failed_hook, self.pushed_ms, self.doubts, job.at_most_once,
-            job.result_ttl_s > 0, self.due_ms, job.name, job.gate is not None,
+            job.result_ttl_s > 0, self.due_ms, job.name, job.gate is not None, not self.history,
         )
 
     def record(self, now_ms: int, progress: ProgressView | None) -> JobRecord:

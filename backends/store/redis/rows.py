@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 _TEXT_MAX: Final = 255
 _PACK_PARTS: Final = 14
+_HAS_RUN: Final = 2 | 4
+"""The flags in `lives` for a history and for key-value entries."""
 _NO_PACK: Final[Any] = (None,) * _PACK_PARTS
 _BODIES: Final = (bytes, int)
 _HANDLE: Final = Step.HANDLE
@@ -55,14 +57,14 @@ def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: 
         if not isinstance(apart, bytes) or len(apart) != body:
             raise CodecError("its arguments are missing, or cut")
         body = apart
-    attempt, losses, doubts, step, place = 1, 0, 0, _HANDLE, place or 0
+    attempt, losses, doubts, step, first_run, place = 1, 0, 0, _HANDLE, True, place or 0
     if isinstance(life, bytes):
-        attempt, losses, doubts, step, due_ms = _life(life)
+        attempt, losses, doubts, step, due_ms, first_run = _life(life)
     attempts_max, timeout_s, backoff, has_hook, once, result_ttl_ms, _, sealed_name = options
     return _make(TakenJob, (
         number * HAND_PLACES + place, job_id, _make(Token, (epoch, hand * HAND_PLACES + place)), named, queue_name,
         body, attempt, losses, step, attempts_max, timeout_s, backoff, error or None, has_hook, pushed_ms, doubts, once,
-        result_ttl_ms > 0, due_ms, sealed_name or named, type(gate) is bytes))
+        result_ttl_ms > 0, due_ms, sealed_name or named, type(gate) is bytes, first_run))
 
 
 def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[bytes, ...] | None]]:
@@ -94,11 +96,12 @@ def taken_range(run: bytes, epoch: int, hand: int, pack: bytes, more: Any,
     return AssignedRange(job._replace(body=bodies[0]), bodies)
 
 
-def _life(data: bytes) -> tuple[int, int, int, Step, int]:
-    """Decode the attempt number, losses, unconfirmed starts, step and due time."""
+@lru_cache(maxsize=64)  # jobs that became ready together have equal rows
+def _life(data: bytes) -> tuple[int, int, int, Step, int, bool]:
+    """Decode the attempt number, losses, unconfirmed starts, step, due time and `TakenJob.first_run`."""
     match _unpack(data):
-        case [int() as attempts, int() as losses, int() as doubts, 0 | 1 as step, int(), int() as due_ms, *_]:
-            return attempt_number(attempts, Step(step)), losses, doubts, Step(step), due_ms
+        case [int() as attempts, int() as losses, int() as doubts, 0 | 1 as step, int() as flags, int() as due_ms, *_]:
+            return attempt_number(attempts, Step(step)), losses, doubts, Step(step), due_ms, not flags & _HAS_RUN
         case _:
             raise CodecError("what became of its earlier runs can't be read")
 

@@ -29,4 +29,4 @@ def decode_dispatch(text: str) -> TakenJob:
     pack, epoch, hand, about = text.split(" ", 3)
     job_id, name, queue, body, options, pushed_ms, due_ms, *_ = json.loads(about)
     return taken((int(pack), job_id, name, queue, b64decode(body), b64decode(options), pushed_ms, None, 0, 0, 0, 0,
-                  due_ms, None, 1, 0, int(epoch), int(hand), 0, 1))
+                  due_ms, None, 1, 0, 1, int(epoch), int(hand), 0, 1))

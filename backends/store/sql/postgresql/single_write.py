@@ -5,15 +5,20 @@ If a condition fails for any of them, the statement writes nothing and the gener
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.kv.runs import STEP
-from callboard.core.kv.values import ABSENT, Change, Expect, Put
+from callboard.core.kv.values import ABSENT, Put
 from callboard.core.storage.assignments import HAND_PLACES
 from callboard.core.storage.ids import split_id
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+    from callboard.core.kv.values import Change
+
+_WRITE_FIELDS: Final = 3
+"""The fields that a step's change sets: `writes`, `expects` and `run`."""
 
 
 class StepWrite(NamedTuple):
@@ -44,16 +49,17 @@ def step_writes(changes: Sequence[Change]) -> list[StepWrite]:
 
 
 def _step_write(write: Change, test: Change) -> StepWrite | None:
-    match write, test:
-        case (Change([Put(id=page, data=bytes(data))], [Expect(version=version)], run=(job_id, token)),
-              Change(expects=[Expect(id=other)])):
-            if (write != Change([Put(STEP, page, data, job_id, from_now=True)], [Expect(STEP, page, version)],
-                                run=(job_id, token)) or test != Change(expects=[Expect(STEP, other, ABSENT)])):
-                return None
-        case _:
-            return None
+    # Plain tuples are compared, since matching and building records takes several times as long.
+    if write.run is None or not len(write.writes) == len(write.expects) == len(test.expects) == 1:
+        return None
+    (job_id, token), put, (_, page, version, _), other = write.run, write.writes[0], write.expects[0], test.expects[0]
+    if not (isinstance(put, Put) and isinstance(data := put.data, bytes)
+            and put == (STEP, page, data, job_id, 0, True) and write.expects[0] == (STEP, page, version, False)
+            and other == (STEP, other.id, ABSENT, False)
+            and sum(map(bool, write)) == _WRITE_FIELDS and sum(map(bool, test)) == 1):
+        return None
     hand, place = divmod(token.seq, HAND_PLACES)
     pack_id, index = split_id(job_id) or (job_id, 0)
     if index != place or (version == ABSENT and pack_id != job_id):  # a first step may have to split a range
         return None
-    return StepWrite(job_id, pack_id, place, token.epoch, hand, page, version, data, other)
+    return StepWrite(job_id, pack_id, place, token.epoch, hand, page, version, data, other.id)

@@ -1,0 +1,31 @@
+"""A parent waits in its slot for children that were short, and ever more rarely for others."""
+
+from callboard.core.execution.slot_wait import SKIPS_MAX, WAIT_MAX_S, SlotWait
+
+
+def tries_among(wait, children):
+    tried = []
+    for number in range(children):
+        if wait.is_due():
+            tried.append(number)
+            wait.failed()
+    return tried
+
+
+def test_waits_for_long_children_become_rare_but_never_end():
+    assert tries_among(SlotWait(), 200) == [0, 2, 6, 14, 30, 62, 62 + SKIPS_MAX + 1, 62 + 2 * (SKIPS_MAX + 1)]
+
+
+def test_a_short_child_begins_the_backoff_anew():
+    wait = SlotWait()
+    tries_among(wait, 62)
+    wait.succeeded(0.01)
+    assert tries_among(wait, 3) == [0, 2]
+
+
+def test_the_first_poll_comes_shortly_before_the_last_child_had_ended():
+    wait = SlotWait()
+    wait.succeeded(0.02)
+    assert 0.01 < wait.pause_s(0.0) < 0.02
+    assert wait.pause_s(0.02) < 0.005
+    assert wait.pause_s(WAIT_MAX_S) is None
