@@ -28,6 +28,7 @@ class Goal:
         goal: a ratio or a size, at least (or at most, where less is better).
         find: the ratio reached; with every write on the disk of Redis before it answers.
         easy: the same where Redis syncs each second.
+        limit: the ratio that its bare limit reaches.
     """
 
     what: str
@@ -36,6 +37,7 @@ class Goal:
     easy: Find | None = None
     less: bool = False
     unit: str = "x"
+    limit: Find | None = None
 
     def verdict(self, reached: Reached) -> str:
         """In a word."""
@@ -125,6 +127,10 @@ def _redis(what: str, goal: float, measure: str, theirs: str = "", *, less: bool
     return Goal(what, goal, find, easy, less=less)
 
 
+def _against_plain(name: str, what: str) -> _Against:
+    return _Against(name, name, f"real {what}", "real plain")
+
+
 _POSTGRESQL = "callboard-postgresql-thread"
 _REAL = "real-thread-postgresql"
 GOALS = (
@@ -149,7 +155,8 @@ GOALS = (
     Goal("bytes of a waiting job on PostgreSQL", 40, _Own(_POSTGRESQL, "bytes"), less=True, unit="bytes"),
     _redis("RSS, thread, against Dramatiq", 0.9, "rss", "dramatiq", less=True),
     *(Goal(f"jobs with {what} on {store}, thread, against plain ones", 0.5,
-           _Against(f"real-thread-{store.lower()}", f"real-thread-{store.lower()}", f"real {what}", "real plain"))
+           _against_plain(f"real-thread-{store.lower()}", what),
+           limit=_against_plain(f"real-capped-{store.lower()}", what))
       for what in ("tenants", "keys") for store in ("Redis", "SQLite", "PostgreSQL", "MariaDB")),
     Goal("steps on PostgreSQL, thread, against DBOS", 5, _Against(_REAL, "real-dbos", "real steps")),
     Goal("chains on Redis, thread, against Celery", 10, _Against("real-thread-redis", "real-celery", "real chain")),
@@ -173,14 +180,14 @@ def missed(results: Results) -> list[str]:
 
 def deciding(results: Results) -> frozenset[str]:
     """The contenders whose further values can change whether a goal is met."""
-    return frozenset(name for goal in GOALS if isinstance(goal.find, _Against | _AgainstBest | _Own)
-                     for name in goal.find.deciding(results))
+    return frozenset(name for goal in GOALS for find in (goal.find, goal.limit)
+                     if isinstance(find, _Against | _AgainstBest | _Own) for name in find.deciding(results))
 
 
 def rows(results: Results) -> list[list[str]]:
     """The table's lines."""
     return [[goal.what, _bound(goal), _told(goal, found := goal.find(results)), goal.verdict(found),
-             _told(goal, goal.easy(results)) if goal.easy else ""] for goal in GOALS]
+             *(_told(goal, find(results)) if find else "" for find in (goal.limit, goal.easy))] for goal in GOALS]
 
 
 def _bound(goal: Goal) -> str:

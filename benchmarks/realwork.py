@@ -34,7 +34,7 @@ SHAPES = (
     Shape("plain", "pushed one by one", "push_plain"),
     Shape("tenants", "100 tenants", "push_tenant", groups=100),
     Shape("keys", "100 keys", "push_key", groups=100),
-    Shape("own key", "a key each", "push_key"),
+    Shape("own key", "a key each", "push_own_key"),
     Shape("serial", "one serial key", "push_serial", groups=1),
     Shape("steps", "steps, 10 a job", "push_steps", units=10),
     Shape("chain", "chains of 3", "push_chain", units=3),

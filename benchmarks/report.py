@@ -44,7 +44,11 @@ _REAL_NOTE = """\
 Empty jobs are pushed one by one while the workers are stopped. The time counts from when they go on. CPU is that of the
 workers and the server, until half a second after the last job. A key lets one job run at a time. `process` is
 callboard's default executor. DBOS polls its two queues every 10 ms, and its waits keep their thread;
-callboard's give up the slot."""
+callboard's give up the slot, but for a [short child](../docs/durable.md#child-jobs).
+
+The *bare limit* runs plain jobs, without any admission. It only assigns no more at a time than keys or tenants allow:
+100 jobs for 100 keys, and for tenants the [window](../docs/limits.md#multi-tenant-fairness), which starts at two jobs
+per slot and doubles."""
 _BYTES_HEAD = ["", "bytes of a waiting job"]
 _BYTES_NOTE = """\
 By how much an empty store grows for each no-op job of a bulk push: on Redis the memory without buffers, elsewhere the
@@ -63,7 +67,7 @@ BACKLOGS_HEAD = ["store", "backlog", "one of its jobs: with a tenth of it, us", 
 _BACKLOGS_NOTE = """\
 The leader's and a node's store calls for one job, in rounds of 10 or 20 jobs. The goal is a ratio of 1: a job takes no
 longer in a backlog that is ten times as large. The two sizes take turns."""
-_GOALS_HEAD = ["what", "goal", "reached", "", "with fsync each second"]
+_GOALS_HEAD = ["what", "goal", "reached", "", "bare limit", "with fsync each second"]
 _GROWTH_HEAD = ["store", "the big place holds", "small, ms", "big, ms", "big / small", "the same at p95"]
 TENFOLD_HEAD = ["store", "what there is more of", "what is measured", "1 x", "10 x", "100 x", "last / first"]
 """Rows of growth.py, too; they have a column more."""

@@ -24,7 +24,7 @@ if work.REAL:  # the node is stopped while jobs are pushed
 WORKER = [*NODE, "--queue", f"default:{work.SLOTS}"]
 LEADER = [*NODE, "--role", "leader"]
 APART = [*WORKER, "--role", "worker"]
-_open: list[callboard.Queue] = []
+opened: list[callboard.Queue] = []
 
 if trace := os.environ.get("BENCH_TRACEPARENT"):
     @callboard.around_push
@@ -36,13 +36,13 @@ if trace := os.environ.get("BENCH_TRACEPARENT"):
 
 def enter() -> None:
     """Connect, once."""
-    if not _open:
-        _open.append(callboard.connect(URL))
+    if not opened:
+        opened.append(callboard.connect(URL))
 
 
 def leave() -> None:
     """Disconnect."""
-    for queue in _open:
+    for queue in opened:
         queue.close()
 
 
@@ -54,18 +54,18 @@ def setup() -> None:
 
 def push(name: str, arguments: work.Arguments) -> None:
     """One job."""
-    _open[0].push(JOBS[name].bind(**arguments))
+    opened[0].push(JOBS[name].bind(**arguments))
 
 
 def push_many(name: str, every: Iterable[work.Arguments]) -> None:
     """In its form for many."""
     bind = JOBS[name].bind
-    _open[0].push_many(bind(**arguments) for arguments in every)
+    opened[0].push_many(bind(**arguments) for arguments in every)
 
 
 def later(numbers: Iterable[int], delay_s: float) -> None:
     """In its form for many, with a delay."""
-    _open[0].push_many([JOBS["noop"].bind(n=n) for n in numbers], delay=delay_s)
+    opened[0].push_many([JOBS["noop"].bind(n=n) for n in numbers], delay=delay_s)
 
 
 @callboard.job
@@ -95,50 +95,53 @@ def _runs(n: int) -> None:
 
 def push_plain(numbers: list[int], _group: str) -> None:
     """Push a job."""
-    _open[0].push(JOBS["noop"].bind(*numbers))
+    opened[0].push(JOBS["noop"].bind(*numbers))
 
 
 def push_tenant(numbers: list[int], group: str) -> None:
     """Push a tenant's job."""
-    _open[0].push(JOBS["noop"].bind(*numbers), tenant=group)
+    opened[0].push(JOBS["noop"].bind(*numbers), tenant=group)
 
 
 def push_key(numbers: list[int], group: str) -> None:
     """Push a job whose key lets one run at a time."""
-    _open[0].push(JOBS["noop"].bind(*numbers), limit=group)
+    opened[0].push(JOBS["noop"].bind(*numbers), limit=group)
+
+
+push_own_key = push_key
 
 
 def push_serial(numbers: list[int], group: str) -> None:
     """Push a job that runs after all earlier ones of its key."""
-    _open[0].push(JOBS["noop"].bind(*numbers), serial=group)
+    opened[0].push(JOBS["noop"].bind(*numbers), serial=group)
 
 
 def push_steps(numbers: list[int], _group: str) -> None:
     """Push a job with a step for each number."""
-    _open[0].push(_steps.bind(numbers))
+    opened[0].push(_steps.bind(numbers))
 
 
 def push_chain(numbers: list[int], _group: str) -> None:
     """Push jobs that follow each other."""
-    _open[0].push(callboard.chain(*map(JOBS["noop"].bind, numbers)))
+    opened[0].push(callboard.chain(*map(JOBS["noop"].bind, numbers)))
 
 
 def push_chord(numbers: list[int], _group: str) -> None:
     """Push jobs, of which the last one waits for all others."""
     *jobs, callback = map(JOBS["noop"].bind, numbers)
-    _open[0].push(callboard.chord(jobs, callback))
+    opened[0].push(callboard.chord(jobs, callback))
 
 
 def receive(n: int) -> str:
     """Push a job that waits for `send`, and return its id."""
-    return _open[0].push(_receives.bind(n))
+    return opened[0].push(_receives.bind(n))
 
 
 def send(job_id: str) -> None:
     """Send what that job waits for."""
-    _open[0].send(job_id, "go")
+    opened[0].send(job_id, "go")
 
 
 def run(n: int) -> str:
     """Push a job that runs another one, and return its id."""
-    return _open[0].push(_runs.bind(n))
+    return opened[0].push(_runs.bind(n))

@@ -88,6 +88,9 @@ def push_key(numbers: list[int], group: str) -> None:
     _enqueue("noop", *numbers, queue_name="keyed", queue_partition_key=group)
 
 
+push_own_key = push_key
+
+
 def push_steps(numbers: list[int], _group: str) -> None:
     """Enqueue one with a step for each number."""
     _enqueue("steps", numbers)

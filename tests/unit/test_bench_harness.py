@@ -73,9 +73,9 @@ def test_a_goal_is_reached_against_the_best_peer():
     results.add("huey-sqlite", {"drain noop": 9_000.0})  # on another place: no rival
     results.add("sidekiq", {"drain noop": 9_000.0})  # in another language: it has a goal of its own
     rows = {row[0]: row[1:] for row in goals.rows(results)}
-    assert rows["drain on Redis, thread, against the fastest peer"] == ["30 x", "35.0 x (saq)", "met", "-"]
+    assert rows["drain on Redis, thread, against the fastest peer"] == ["30 x", "35.0 x (saq)", "met", "", "-"]
     latency = rows["idle latency p50 on Redis against the best peer"]
-    assert latency == ["at most 0.9 x", "2.00 x (saq)", "**not met**", "-"]
+    assert latency == ["at most 0.9 x", "2.00 x (saq)", "**not met**", "", "-"]
     assert rows["drain on SQLite, thread, against the fastest peer"][1:3] == ["-", "not measured"]
     assert rows["bytes of a waiting job on Redis"][:3] == ["at most 30 bytes", "31.0 bytes", "**not met**"]
     assert rows["bytes of a waiting job on PostgreSQL"][1:3] == ["-", "not measured"]
@@ -119,7 +119,7 @@ def test_each_goal_speaks_of_contenders_that_exist():
         results.add(one.name, every)
     for row in goals.rows(results):
         assert row[2].startswith("1.00 "), row
-        assert row[4] != "-", row
+        assert "-" not in row[4:], row
 
 
 def about(command, **other):
@@ -208,6 +208,16 @@ def test_all_real_work_is_measured():
         once = trial.Trial(contenders.BY_NAME["real-thread-redis"], empty, trial.Size(0.1, 10, 1, 1, 1.0), 0.0)
         once.run()
     assert {name for name, value in once.values.items() if value > 0} == REAL
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_the_bare_limit_of_keys_and_tenants_is_measured():
+    with places.Places() as empty:
+        once = trial.Trial(contenders.BY_NAME["real-capped-sqlite"], empty, trial.Size(0.1, 150, 1, 1, 1.0), 0.0)
+        once.run()
+    assert all(once.values[f"real {name}"] > 0 for name in ("plain", "keys", "tenants"))
+    assert "real own key" not in once.values
 
 
 def test_what_goals_speak_of_is_measured_in_each_repetition():
