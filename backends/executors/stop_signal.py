@@ -26,6 +26,7 @@ class NodeStopSignal:
         """Create a signal, or attach to an existing one by its descriptor. Raises OSError."""
         self._waker = Waker() if fd is None else None
         self.fd = self._waker.fileno() if self._waker else fd or 0
+        self.in_worker_process = False
 
     def show(self) -> None:
         """Signal that the node is stopping. Idempotent."""
@@ -69,9 +70,9 @@ class NodeStopSignal:
 
 
 def node_signal() -> NodeStopSignal | None:
-    """Return the signal of this process's node. None means that a test runs the jobs, and may control the clock."""
+    """Return the signal of this worker process's node; None where a test or a command like `replay` runs jobs."""
     sign = stop_sign()
-    return sign if isinstance(sign, NodeStopSignal) else None
+    return sign if isinstance(sign, NodeStopSignal) and sign.in_worker_process else None
 
 
 def _note(shown: asyncio.Future[None]) -> None:

@@ -46,7 +46,7 @@ class Node(NodeStopSignal):
 
     def __init__(self):
         self.meanwhile = lambda: pytest.fail("the job was not to wait in its slot")
-        self.stopping = False
+        self.stopping, self.in_worker_process = False, True
 
     def seen(self, _timeout_s):
         Context().run(self.meanwhile)
@@ -133,6 +133,12 @@ def test_no_parent_waits_that_may_cancel_its_child_or_may_not_sleep(days):
     once = days.queue.push(parent.bind("plain", {}), at_most_once=True)
     days.work()
     assert (days.result(cancels), days.rig.state(once)) == ({"n": [1]}, JobState.FAILED)
+
+
+def test_no_parent_waits_outside_a_worker_process(days, node):
+    node.in_worker_process = False
+    days.queue.push(parent.bind("plain", {}))
+    assert run_next(days) is OutcomeKind.ASLEEP
 
 
 @pytest.fixture

@@ -43,7 +43,8 @@ def test_many_jobs_are_released_as_single_ones_are(rig: Rig):
     kinds = {**{f"k{n}": {**keyed, "priority": n % 3} for n in range(USUAL)},
              **{f"f~s{n}": {"waits": True} for n in range(USUAL)},
              "f~keyed": {**keyed, "waits": True}, "f~later": {"waits": True}, "expires": {**keyed, "expires_s": 9.0},
-             "elsewhere": {"gate": pack_about(KeySpec("q", ("other",)))}, "ready": {}, "back": keyed, "early": keyed}
+             "elsewhere": {"gate": pack_about(KeySpec("q", ("other",)))}, "ready": {}, "back": keyed, "early": keyed,
+             "f~expires": {"waits": True, "expires_s": 9.0}}
     push(rig, kinds)
     rig.clock.advance(5)
     pushed_ms = rig.record("bulk-early").pushed_ms
@@ -65,7 +66,7 @@ def test_many_jobs_are_released_as_single_ones_are(rig: Rig):
 
     both(rig, list(kinds), release)
     counts = rig.counts()
-    assert (counts.ready, counts.delayed) == (2 * (2 * USUAL + 4), 6)
+    assert (counts.ready, counts.delayed) == (2 * (2 * USUAL + 5), 6)
     order = [one.id for one in rig.get(rig.node(capacity=100), counts.ready)]
     assert len(order) == counts.ready
     assert [one[5:] for one in order if "bulk" in one] == [one[5:] for one in order if "lone" in one]
