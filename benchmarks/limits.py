@@ -71,23 +71,28 @@ LIMITS: Final = (
 """),
     Limit(("jobs with tenants", "jobs with keys"), "Keys and tenants", f"""\
 - **The profile:** [admission is a write of its own]({_REAL}), and the leader reads each completion back.
+- **The bare limit** is in the table: the next job of a key or a tenant waits until an end is stored, and a plain one
+  does not. Even with free admission, that leaves less than the goal for keys, and about the goal for tenants.
 - **Tried:** one read for all wait lists of a round, and admission and completion in bulk.
-- **What would have to change:** the leader would have to admit a job by assigning it. The stores are not the limit: a
-  prototype in bare SQL is fast enough for this goal.
+- **What would have to change:** to come near the limit, the leader would have to admit a job by assigning it. To pass
+  it, nodes would have to hand keys on by themselves, and a push would have to rank its tenant's job.
 """),
     Limit(("steps on",), "Steps", f"""\
 - **The profile:** [worker process, server and node]({_REAL}) share two cores, and none dominates.
-- **Tried:** a worker process stores the steps of all its slots with one statement and one commit.
-- **What would have to change:** a step would have to append a row instead of rewriting a page.
+- **Tried:** a worker process stores the steps of all its slots with one statement and one commit. A first run reads
+  nothing.
+- **What would have to change:** the node would have to assign, mark and complete several jobs with one operation.
 """),
     Limit(("chains on",), "Chains", f"""\
 - **The profile:** [a workflow's plan is read and rewritten]({_REAL}) for each job that ends.
 - **Tried:** equal workflows share one decision, and their jobs are started and completed in bulk.
-- **What would have to change:** a job's completion would have to start the next job of a simple chain by itself.
+- **What would have to change:** a job's completion would have to start the next job of a simple chain by itself. No
+  bare limit is known to stand in the way.
 """),
     Limit(("time of a",), "Waking a durable function", f"""\
 - **The profile:** [store operations that wait for each other]({_REAL}). A waiting job gives up its slot, so the leader
   has to assign it again and it has to replay. In DBOS it keeps its thread.
-- **What would have to change:** one operation for a leader's round, and a child job that needs no workflow.
+- **Tried:** the sender of an event wakes the job by itself, and a parent waits for a short child in its slot.
+- **What would have to change:** a woken job or a child would have to go straight to a node, as a pushed job does.
 """),
 )

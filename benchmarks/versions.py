@@ -75,7 +75,7 @@ def turn(jobs: int, pings: int, work: str) -> dict[str, float]:
             peer.push("noop", {"n": number})
             idle_ms.append((ended(MARKS, number, 1)[0] - pushed_ns) / 1e6)
         first = SINGLE + pings
-        store = peer._open[0].store  # noqa: SLF001 - the same in all versions
+        store = peer.opened[0].store
         store.set_paused("default", paused=True)
         begun_s = time.perf_counter()
         push(peer, work, range(first, first + jobs))
