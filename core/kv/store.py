@@ -17,7 +17,7 @@ class KvStore(Protocol):
     def notes(
         self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
     ) -> Found:
-        """Run queries in one round trip, optionally with the head of the change feed and one kind's list lengths."""
+        """Read one snapshot in one round trip, optionally with the change feed's head and one kind's list lengths."""
         ...
 
     def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> WriteResult:

@@ -128,7 +128,8 @@ class Child(Checkpoint):
     def wait_in_slot(self) -> None:
         """Poll a single job that was just pushed, and take its result without waiting for the leader."""
         name, self._pushed_name, stop = self._pushed_name, "", node_signal()
-        if not name or self._policy == "cancel" or self.state.context.at_most_once:  # refused, however short the child
+        # The parent's end must not cancel a workflow whose result it has. An at_most_once job fails, as for any child.
+        if not name or self._policy == "cancel" or self.state.context.at_most_once:
             return
         if stop is None or not (wait := _slot_wait(name)).is_due():
             return
