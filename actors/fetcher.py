@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING
 
 from callboard.core.codec import SEALED
 from callboard.core.errors import QueueError
+from callboard.core.execution.prefetch import TAKE_MAX_BYTES
 from callboard.core.messages import TakeAnswered
 from callboard.core.records import AssignedRange
+from callboard.core.storage.assignments import body_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -36,6 +38,7 @@ class Fetcher:
         self._session: SessionId | None = None
         self._waits = False
         self._runs = False
+        self._full = False  # a fetch reached its byte limit, and the Worker has not seen that yet
         self._given: Subscription | None = None
         self._hearing: SessionId | None = None
         self._healed: set[Token] = set()
@@ -78,11 +81,18 @@ class Fetcher:
         """Reconcile: fetch the assigned jobs, and those that the store shows as running but `holding` lacks."""
         io.run(lambda: self._call(session, holding))
 
+    def arrived(self, answer: TakeAnswered) -> bool:
+        """Return whether fetches were skipped behind this answer. Only the Worker knows if it has room for more."""
+        was_full = _is_full(answer)
+        if was_full:
+            self._full = False
+        return was_full
+
     def _next(self) -> None:
         """Run the queued fetch, on the I/O thread."""
         self._waits, self._runs = False, True  # later notifications need another fetch
         try:
-            if self._session is not None:
+            if self._session is not None and not self._full:
                 self._call(self._session, None)
         finally:
             self._runs = False
@@ -99,4 +109,9 @@ class Fetcher:
                 self._healed.update(hand.job.token for hand in answer.hands if len(hand.bodies) == 1)
                 self._answer(answer)
         elif answer.hands or answer.error:
+            self._full = _is_full(answer)
             self._answer(answer)
+
+
+def _is_full(answer: TakeAnswered) -> bool:
+    return not answer.healing and body_bytes(answer.hands) >= TAKE_MAX_BYTES

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 from kit import eventually
 
+from callboard.actors.fetcher import Fetcher
 from callboard.core.execution.prefetch import TAKE_MAX_BYTES
-from callboard.core.records import NewJob
+from callboard.core.records import AssignedRange, NewJob, Step, TakenJob, TakenJobs, Token
 
 SIZE = TAKE_MAX_BYTES // 8
 JOBS = 40
@@ -29,3 +32,17 @@ def test_a_pool_holds_two_handfuls_of_large_jobs_however_many_it_might_have(benc
     bench.wait_completed(JOBS)
     assert max(held) <= 2 * 8 + 2
     assert node.events.named("dispatcher.term_ended") == []
+
+
+def test_no_fetch_follows_a_full_one_until_the_worker_has_seen_it():
+    job = TakenJob(1, "j", Token(1, 1), "work", "q", bytes(TAKE_MAX_BYTES), 1, 0, Step.HANDLE, None, None, None, None,
+                   has_failed_hook=False, pushed_ms=0)
+    answers, io = [], SimpleNamespace(run=lambda call: call())
+    store = SimpleNamespace(take=lambda *_: TakenJobs([AssignedRange.of(job)]))
+    fetcher = Fetcher(store, ("q",), answers.append, answers.append)
+    fetcher.ask(1, io)
+    fetcher.ask(1, io)
+    assert len(answers) == 1
+    assert fetcher.arrived(answers[0])
+    fetcher.ask(1, io)
+    assert len(answers) == 2
