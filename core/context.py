@@ -188,8 +188,8 @@ class JobContext(NamedTuple):
     def run(self, name: str, what: Any, /, **options: Any) -> Any:
         """Start a child job or workflow, wait for it, and return its result.
 
-        The child is pushed once, however often this job is retried. Until it ends, this job is suspended as in `sleep`.
-        The exceptions of `sleep` and `queue.push` apply too.
+        The child is pushed once, however often this job is retried. Until it ends, this job is suspended as in `sleep`,
+        though for a short child it may keep its slot. The exceptions of `sleep` and `queue.push` apply too.
 
         Args:
             name: A name for this call, unique within the job.

@@ -32,8 +32,8 @@ def push_tenant(numbers: list[int], _group: str) -> None:
 def serve() -> None:
     """Be a node whose plans keep within the caps."""
     from callboard.cli.main import main  # noqa: PLC0415 - the agent needs none of this
-    from callboard.core.leader import assignment  # noqa: PLC0415
-    from callboard.core.limits.window import Window  # noqa: PLC0415
+    from callboard.core.leader import assignment  # noqa: PLC0415 - as above
+    from callboard.core.limits.window import Window  # noqa: PLC0415 - as above
 
     plan, window, unfinished = assignment.plan, Window(), 0
 

@@ -459,9 +459,7 @@ class Admission:
     def _limit(self, key: str) -> KeyLimit:
         """Return `limit_of` without a search through all keys: each rate-limited key has a row."""
         row = self._keys.get(key)
-        if row is not None and row.limit is not None:
-            return row.limit
-        return limit_of(self._prefixes, key) if self._prefixes else _ONE
+        return limit_of(self._prefixes, key) if row is None or row.limit is None else row.limit
 
     def _room(self, key: str, now_ms: int) -> int:
         """Return how many more jobs may start under a key."""
