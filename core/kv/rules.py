@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
     from callboard.core.kv.values import Change, Expect, Move
-    from callboard.core.records import Step, Token
+    from callboard.core.records import JobChange, Step, Token
 
 MOVES: Final = frozenset({
     Event.BEGIN, Event.LET_IN, Event.STAND_BACK, Event.CONCLUDE, Event.GIVE_UP, Event.REOPEN, Event.OPERATOR_RETRY,
@@ -174,6 +174,7 @@ def writes_of(changes: Iterable[Change], now_ms: int) -> Writes:
                   [one for one in ordered if isinstance(one, Put)])
 
 
-def shows_data(job_id: str, state: JobState) -> bool:
-    """Return True if a change-feed entry is read with its data. Workflow results may be large, so they are not."""
-    return state is JobState.RUNNING or job_id.startswith(GATE)
+def as_read(change: JobChange) -> JobChange:
+    """Return a change-feed entry as it is read. A workflow job's result may be large, so only its first byte is."""
+    whole = not change.data or change.state is JobState.RUNNING or change.job_id.startswith(GATE)
+    return change if whole else change._replace(data=(change.data or b"")[:1])

@@ -68,7 +68,8 @@ class Found(NamedTuple):
     Attributes:
         now_ms: The store's time.
         notes: The entries for each query.
-        news: The head of the change feed, oldest first, without the results of workflows' jobs: see `AckChanges`.
+        news: The head of the change feed, oldest first. Of a workflow job's result it has only the first byte; see
+            `AckChanges`.
         lengths: The length of each non-empty list.
     """
 

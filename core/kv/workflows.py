@@ -31,6 +31,8 @@ RESULT: Final = "result"
 LOOKS_MAX: Final = 10
 """The maximum number of workflows due for a check that one read returns."""
 CALLS_MAX: Final = 200
+NEW_MANY: Final = 50
+"""The number of new workflows whose read takes so long that the change feed is read again."""
 _RECORDS_MAX: Final = 1_000
 _ENDS: Final = {FlowEnd.CONCLUDE: Event.CONCLUDE, FlowEnd.GIVE_UP: Event.GIVE_UP, FlowEnd.REOPEN: Event.REOPEN,
                 FlowEnd.RESUME: Event.RESUME}
@@ -51,13 +53,18 @@ class FlowStore(KvStore, Protocol):
         """Read up to `limit` change-feed entries, their workflows, and the workflows in `also`.
 
         The result also has up to `LOOKS_MAX` workflows that are due for a check, and the first wake-up requests for
-        sleeping jobs (`core/kv/events.py`).
+        sleeping jobs (`core/kv/events.py`). After `NEW_MANY` new workflows it has one more entry for each, and
+        these may be of workflows that only the next call returns.
         """
         asks = [InList(PLAN, limit=LOOKS_MAX, last=None), InList(WAKES, limit=CALLS_MAX), InList(SAGA, limit=1)]
         found = self.notes(asks, epoch, news_max=limit + 1)
-        news, (due, calls, sagas) = found.news[:limit], found.notes
-        flows = list(dict.fromkeys([*flows_in(news), *also, *(note.id for note in due)]))
-        return FlowChanges(news, _rows(self, flows, due), len(found.news) > limit, frozenset(note.id for note in due),
+        due, calls, sagas = found.notes
+        rows = _rows(self, list(dict.fromkeys([*flows_in(found.news[:limit]), *also, *(note.id for note in due)])), due)
+        if (new := sum(row.body is not None for row in rows)) >= NEW_MANY:
+            # Their first jobs may have ended during that read, which saves each a write of its plan.
+            limit += new
+            found = self.notes([], epoch, news_max=limit + 1)
+        return FlowChanges(found.news[:limit], rows, len(found.news) > limit, frozenset(note.id for note in due),
                            calls, found.now_ms, sagas[0].place if sagas else None)
 
     def flow(self, flow_id: str) -> FlowRow | None:
@@ -102,9 +109,10 @@ class FlowStore(KvStore, Protocol):
             raise Conflict(f"a job of those that {job_id} adds is there already", job=job_id) from error
 
     def step_results(self, step_id: str) -> Mapping[int, bytes]:
-        """Return the results of the completed jobs of a step, `FLOW~step`. Empty bytes mean no result.
+        """Return the results of the completed jobs of a step, `FLOW~step`.
 
-        They are keyed by index, which is `core.storage.ids.LONE` in a single-job step.
+        They are keyed by index, which is `core.storage.ids.LONE` in a single-job step. A job that returned nothing is
+        left out, or has empty bytes if an earlier version stored it.
         """
         (results,) = self.notes([InList(RESULT, step_id)]).notes
         return {note.place: note.data for note in results}
@@ -159,7 +167,7 @@ def _writes(move: FlowMove, found: Mapping[str, JobRecord]) -> list[Put | Drop |
     records = [found[job_id] for job_id in move.found if job_id in found]
     return [
         *usual,
-        *(put_result(one.id, one.result or b"") for one in records if one.state is JobState.COMPLETED),
+        *(put_result(one.id, one.result) for one in records if one.state is JobState.COMPLETED and one.result),
         *(Drop(kind, job_id) for job_id in move.anew for kind in (RESULT, AWAITS, PROGRESS)),  # the last write counts
         *(Sweep(STEP, job_id) for job_id in move.anew),
         *(Drop(DATA, id_of(job_id)) for job_id in move.anew for id_of in (undone_id, stream_id)),

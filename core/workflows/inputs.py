@@ -125,11 +125,12 @@ def read_inputs(inputs: Mapping[str, Input], results: Callable[[str], Mapping[in
         ResultLost: A result could not be stored. Its job's event has the reason.
         CodecError: A result or its path can't be read.
     """
-    of_step = cache(results)
+    of_step, of_job = cache(results), result and cache(result)
 
     def value(source: Source) -> Any:
-        if source.place is not None and result is not None:
-            return _result(result(id_in_step(source.step_id, source.place)), packed_in)
+        place = source.place if source.many else LONE
+        if of_job is not None and place is not None:
+            return _result(of_job(id_in_step(source.step_id, place)), packed_in)
         return value_of(source, of_step(source.step_id), packed_in)
 
     return {name: _filled(one, value) for name, one in inputs.items()}

@@ -123,12 +123,14 @@ def _only_goes_on(move: FlowMove) -> bool:
 def _repeated(move: FlowMove, row: FlowRow, news: Sequence[JobChange]) -> FlowMove:
     """Return the same update for another workflow with the same plan and changes."""
     begin = tuple([(row.flow + job_id[len(move.flow):], delay_s) for job_id, delay_s in move.begin])
-    return move._replace(flow=row.flow, version=row.version, heard=tuple([one.n for one in news]), keep=_kept(news),
-                         begin=begin)
+    return FlowMove(row.flow, row.version, move.plan, move.look_s, tuple([one.n for one in news]), _kept(news),
+                    rests=move.rests, begin=begin, end=move.end)
 
 
 def _kept(news: Sequence[JobChange]) -> tuple[tuple[int, str], ...]:
-    return tuple([(one.n, one.job_id) for one in news if one.state is JobState.COMPLETED and is_member(one.job_id)])
+    """Return the changes that carry a result. A job that returned nothing needs no entry."""
+    return tuple([(one.n, one.job_id) for one in news
+                  if one.data and one.state is JobState.COMPLETED and is_member(one.job_id)])
 
 
 def all_to_look_at(found: FlowChanges) -> list[str]:

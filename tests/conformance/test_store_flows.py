@@ -9,7 +9,8 @@ from storekit import BOOM, Rig, job
 
 from callboard.actors import workflows
 from callboard.core.errors import Conflict
-from callboard.core.records import CancelResult, JobState, NewJob, OutcomeKind, Token
+from callboard.core.kv.workflows import NEW_MANY
+from callboard.core.records import CancelResult, JobState, NewJob, Outcome, OutcomeKind, Token
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import LOOK_ENDED_S, LOOK_S, pack_addition, pack_body
@@ -278,6 +279,32 @@ def test_what_is_to_be_fresh_is_added_whole_or_not_at_all(rig: Rig):
     assert rig.store.job("f~more~2") is None
     assert len([one for one in rig.store.flow_news(rig.epoch, 10).news if one.data]) == 1
     assert settle(rig) == 2
+
+
+def test_only_jobs_that_returned_something_leave_a_result(rig: Rig):
+    rig.store.push(jobs_of("f", step("a", jobs=3), step("b", "a")))
+    session = rig.node()
+    for one, result in zip(rig.run(session, 3), (b"\x00large", None, b"\xc0"), strict=True):
+        rig.succeed(session, one, result=result)
+    assert [len(one.data or b"") for one in rig.store.flow_news(rig.epoch, 10).news] == [0, 1, 0, 1]
+    assert settle(rig) == 1
+    assert rig.store.step_results("f~a") == {0: b"\x00large", 2: b"\xc0"}
+
+
+def test_ends_during_the_read_of_many_new_workflows_go_into_their_first_plans(rig: Rig, monkeypatch):
+    rig.store.push([one for n in range(NEW_MANY) for one in jobs_of(f"f{n}", step("a"), step("b", "a"))])
+    session, store = rig.node(capacity=200), getattr(rig.store, "_inner", rig.store)
+    first, records = rig.run(session, NEW_MANY), store.records
+
+    def slowly(job_ids):
+        monkeypatch.undo()
+        rig.store.finish(session, [Outcome(one.held, OutcomeKind.COMPLETED) for one in first])
+        rig.store.push(jobs_of("late", step("none", jobs=0), step("a", "none")))
+        return records(job_ids)
+
+    monkeypatch.setattr(store, "records", slowly)
+    done = workflows.advance(rig.store, rig.epoch, NEW_MANY + 1)
+    assert (done.ready, done.goes_on, settle(rig)) == (NEW_MANY, True, 1)
 
 
 def test_a_deposed_leader_moves_nothing(rig: Rig):

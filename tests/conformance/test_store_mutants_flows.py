@@ -109,7 +109,7 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
         flows.test_results_and_plans_go_with_the_workflow_when_that_is_pruned, {
             "memory": replaced(composed, "AckChanges", lambda _n: b""),
             "sqlite": in_sql("notes.put_heard", "WHERE n = ?7", "WHERE n = -?7"),
-            "redis": in_lua("noting", "cmsgpack.unpack(HEARD[data])[4]", "''"),
+            "redis": in_lua("noting", "SAID[n] = one, data", "SAID[n] = one, ''"),
         }),
     "3: nothing rests on a failure while there are news": (
         flows.test_nothing_rests_on_a_failure_that_was_retried_meanwhile, {
@@ -146,7 +146,7 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
         gates.test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by, {
             "memory": without(memory_notes, expects=()),
             "sqlite": nothing_expected,
-            "redis": in_lua("noting", "(row and row[1] or 0) ~= one[3]", "false"),
+            "redis": in_lua("noting", "(row and row[1] or 0) ~= versions[i]", "false"),
         }),
     "notes: of two who make a note, one is heard": (
         partial(notes.test_of_those_who_decided_by_one_version_one_is_heard, there=False), {

@@ -211,7 +211,7 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
     "a plain finish overlooks a life": (
         in_lua("finish", "(lives[i] or hand[8] < 0)", "hand[8] < 0"), awaiting.check_each_end_rings),
     "the notes of a job stay behind": (
-        in_lua("noting", "change[8] and change[8][3] and", "false and"),
+        in_lua("noting", "rare[5] and rare[5][3]", "false"),
         partial(lines.test_the_notes_of_a_run_go_with_its_job, how="pruned", said="meanwhile")),
     "the progress at its end stays behind": (
         in_lua("finish", "r.flags = with(r.flags, HAS_NOTES)", ""),

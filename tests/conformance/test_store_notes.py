@@ -157,6 +157,12 @@ def test_a_sweep_takes_a_line_up_to_a_place_or_all_lines_that_begin_alike(rig):
     assert len(rig.store.notes([], lengths_of="b").lengths) == len(lines)
 
 
+def test_a_note_that_is_swept_is_not_moved(rig):
+    write(rig, Put("a", "x", b"data", "old"))
+    write(rig, Sweep("a", "old"), Put("a", "x", None, "new"))
+    assert (names(rig, ByIds("a", ["x"])), rig.store.notes([], lengths_of="a").lengths) == ([], {})
+
+
 def test_only_the_leader_reads_and_writes_under_an_epoch(rig):
     old = rig.depose()
     with pytest.raises(StaleEpoch):
@@ -171,7 +177,7 @@ def test_only_the_leader_reads_and_writes_under_an_epoch(rig):
 def test_news_are_heard_once_and_hand_their_data_to_a_note(rig):
     write(rig, tells=[("f~a", S.COMPLETED, b"returned"), ("f~b", S.COMPLETED, None), ("~x", S.WAITING, b"17")])
     a, b, other = news(rig)
-    assert [one[1:] for one in (a, other)] == [("f~a", S.COMPLETED, None), ("~x", S.WAITING, b"17")]
+    assert [one[1:] for one in (a, other)] == [("f~a", S.COMPLETED, b"r"), ("~x", S.WAITING, b"17")]
     keep = [Put("r", "a", AckChanges(a.n)), Put("r", "b", AckChanges(b.n))]
     assert write(rig, keep[0], hears=[a.n], unless_news_of="f").done == (False,)
     assert [write(rig, *keep, hears=[a.n, b.n], unless_news_of="f").done for _ in range(2)] == [(True,), (False,)]

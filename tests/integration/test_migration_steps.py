@@ -284,7 +284,7 @@ def test_no_session_holds_a_job_and_counters_and_report_say_what_is_there(url):
                     for job in jobs.values())
     assert [(one.queue, state) for one in counts for state in ("delayed", "ready", "assigned", "running", "failed")
             if getattr(one, state) != there[one.queue, state]] == []
-    assert news == [("unheard~a", JobState.COMPLETED, None), ("unseen", JobState.WAITING, None)]
+    assert news == [("unheard~a", JobState.COMPLETED, b"\x92"), ("unseen", JobState.WAITING, None)]
     assert [note.id for note in notes["holds", ""]] == ["account:1-0", "account:1-1", "stripe-0", "stripe-1"]
     assert [note.place for note in notes["expires", ""]] == [jobs["careful"].expires_ms]
     with closing(open_store(url, SystemClock())) as store:

@@ -9,12 +9,12 @@ from callboard.backends.store import refusals
 from callboard.core.kv.rules import (
     Facts,
     Standing,
+    as_read,
     check,
     delay_of,
     holds,
     moves_of,
     named_jobs,
-    shows_data,
     writes_of,
 )
 from callboard.core.kv.values import AckChanges, Found, KvEntry, WriteResult
@@ -45,8 +45,7 @@ class KvOperations(MemoryBase):
             table, now_ms = self._open(), self._now_ms()
             if epoch is not None:
                 table.fenced(epoch)
-            news = tuple(one if shows_data(one.job_id, one.state) else one._replace(data=None)
-                         for one in islice(table.news.values(), news_max))
+            news = tuple(map(as_read, islice(table.news.values(), news_max)))
             return Found(now_ms, tuple(table.notes.find(ask, now_ms) for ask in asks), news,
                          table.notes.lengths(lengths_of))
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections import defaultdict
+from itertools import repeat
+from typing import TYPE_CHECKING, Final
 
 from callboard.backends.store import refusals
 from callboard.core.kv.rules import check, noted_jobs
@@ -19,6 +21,10 @@ if TYPE_CHECKING:
 
     from callboard.core.kv.values import Ask, Change, Put
     from callboard.core.records import Epoch
+
+_Rows = list[tuple[object, ...]]
+_USUAL_FIELDS: Final = 4
+"""The leading fields of a `Change` that travel in columns."""
 
 
 class KvPart(Part):
@@ -43,8 +49,7 @@ class KvPart(Part):
         act = "note_moves" if any(change.moves for change in changes) else "note"
         try:
             done, version, now_ms, ready = self._call(
-                act, epoch is not None and self._fence(epoch), [pack_change(change) for change in changes],
-                self._options.queue_max_jobs)
+                act, epoch is not None and self._fence(epoch), pack_changes(changes), self._options.queue_max_jobs)
         except Refusal as refusal:
             raise refusals.not_fresh() from refusal
         return WriteResult(tuple(map(bool, done)), int(version), int(now_ms), ready)
@@ -60,25 +65,40 @@ def _note(note_id: bytes, version: float, line: bytes, place: float, data: bytes
     return KvEntry(shown_text(note_id), int(version), shown_text(line), int(place), data)
 
 
-def pack_change(change: Change) -> tuple[object, ...]:
-    """Encode a change for `lua/noting.lua`."""
-    moves = [(one.job_id, EVENT_NUMBERS[one.event], round(one.delay_s * 1000), one.error or b"", one.needed, one.stops,
-              one.leaves, one.line, one.place) for one in change.moves]
-    usual = [_write(one) for one in change.writes], list(change.expects), list(change.hears), moves
-    if not any(change[len(usual):]):
-        return usual
-    return (
-        *usual,
-        [(job_id, int(state), data or b"") for job_id, state, data in change.tells],
-        pack_jobs(change.jobs) if change.jobs else (), change.fresh,
-        change.run is not None and (change.run[0], parts_of(change.run[1]), change.run[0] in noted_jobs([change])),
-        change.unless_news_of, list(change.rings), change.owner)
+def pack_changes(changes: Sequence[Change]) -> tuple[object, ...]:
+    """Encode changes for `lua/noting.lua`."""
+    expects, writes = defaultdict[str, _Rows](list), defaultdict[str, _Rows](list)
+    hears, moves, sweeps, rare = _Rows(), _Rows(), _Rows(), _Rows()
+    for at, change in enumerate(changes, 1):
+        for kind, note_id, version, unexpired in change.expects:
+            expects[kind].append((at, note_id, version, unexpired))
+        for write in change.writes:
+            if isinstance(write, Sweep):
+                sweeps.append((at, *write))
+            else:
+                writes[write.kind].append(_write(at, write))
+        hears += zip(repeat(at), change.hears)
+        for job_id, event, delay_s, error, *more in change.moves:
+            moves.append((at, job_id, EVENT_NUMBERS[event], round(delay_s * 1000), error or b"", *more))
+        if any(change[_USUAL_FIELDS:]):
+            rare.append(_rare(at, change))
+    return (len(changes), {kind: _columns(rows) for kind, rows in expects.items()},
+            {kind: _columns(rows) for kind, rows in writes.items()}, _columns(hears), _columns(moves), sweeps, rare)
 
 
-def _write(write: Put | Drop | Sweep) -> tuple[object, ...]:
+def _columns(rows: _Rows) -> _Rows:
+    return list(zip(*rows, strict=True))
+
+
+def _write(at: int, write: Put | Drop) -> tuple[object, ...]:
     if isinstance(write, Drop):
-        return write.kind, write.id
-    if isinstance(write, Sweep):
-        return write.kind, False, write.line, write.last, write.prefix
-    data = write.data.n if isinstance(write.data, AckChanges) else False if write.data is None else write.data
-    return write.kind, write.id, write.line, write.place, write.from_now, data
+        return at, write.id, False, 0, False, False
+    _, note_id, data, line, place, from_now = write
+    return at, note_id, line, place, from_now, data.n if isinstance(data, AckChanges) else data is not None and data
+
+
+def _rare(at: int, change: Change) -> tuple[object, ...]:
+    run = change.run is not None and (change.run[0], parts_of(change.run[1]), change.run[0] in noted_jobs([change]))
+    return (at, [(job_id, int(state), data or b"") for job_id, state, data in change.tells],
+            pack_jobs(change.jobs) if change.jobs else (), change.fresh, run, change.unless_news_of,
+            list(change.rings), change.owner, list(change.hears) if change.unless_news_of else ())

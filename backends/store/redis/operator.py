@@ -10,7 +10,7 @@ from callboard.core.kv.values import Change, Drop
 from callboard.core.records import CancelResult, Retried
 from callboard.core.storage.assignments import parts_of, token_of
 
-from .kv import KvPart, pack_change
+from .kv import KvPart, pack_changes
 from .part import Refusal
 from .values import shown_text, stored_id
 
@@ -119,7 +119,7 @@ class OperatorPart(KvPart):
 
     def set_draining(self, node: str, *, draining: bool) -> None:
         write = draining_put(node) if draining else Drop(DRAINING, node)
-        self._call("drain", node, [pack_change(Change([write]))])
+        self._call("drain", node, pack_changes([Change([write])]))
 
     def adopt(self, cluster_id: str, backend: str) -> None:
         self._call("adopt", cluster_id, backend)

@@ -1,6 +1,6 @@
 -- needs: reading, queues, pools, note_row, noting
 -- A: {node, the one change that writes or drops its key-value entry}.
-plan_notes(A[2])
+plan_notes({true}, {})
 wrote()
 write_notes()
 local session = STORE[8] and CALL('HGET', P .. 'sessions', A[1])

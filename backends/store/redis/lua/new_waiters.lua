@@ -3,27 +3,28 @@
 local new_waiters, release
 do
   local LIVES, MOVED = {}, {}  -- encoded rows, by due time and by queue
+  local LIVES_KEY, MOVED_KEY = P .. 'lives', P .. 'moved'
 
-  -- Return the event of each job that the changes only make ready at once, and these jobs' ids.
-  local function releases(changes)
+  -- Return the event of each job that the moves only make ready at once, and these jobs' ids.
+  local function releases(moved, what, delays, rarer)
     local events, ids = {}, {}
-    for _, change in ipairs(changes) do
-      if change[8] or change[11] ~= '' then return {}, {} end
-      for _, one in ipairs(change[4]) do
-        local id, event = one[1], one[2]
-        if events[id] == nil and one[3] == 0 and (event == E_LET_IN or event == E_BEGIN) then
-          events[id], ids[#ids + 1] = event, id
-        else
-          events[id] = false
-        end
+    for _, rare in ipairs(rarer) do
+      if rare[5] or rare[8] ~= '' then return events, ids end
+    end
+    for i, id in ipairs(moved) do
+      local event = what[i]
+      if events[id] == nil and delays[i] == 0 and (event == E_LET_IN or event == E_BEGIN) then
+        events[id], ids[#ids + 1] = event, id
+      else
+        events[id] = false
       end
     end
     return events, ids
   end
 
   -- Return such jobs by id, with the fields that `happens` and `release` need.
-  function new_waiters(changes)
-    local events, ids = releases(changes)
+  function new_waiters(...)
+    local events, ids = releases(...)
     local found, keys, jobs = {}, {}, {}
     for i, data in ipairs(fields(P .. 'packs', ids)) do
       local id, pack = ids[i], data and glance(data)
@@ -32,7 +33,7 @@ do
         and (events[id] == E_LET_IN or not pack[11]) then
         local run, n = run_of(pack[1], id), #found + 1
         keys[n] = cut(run, 1, 18)
-        found[n] = {is_new = true, id = id, run = run, key = keys[n], pack = pack, state = WAITING, step = 0, line = pack[13]}
+        found[n] = {is_new = true, id = id, run = run, key = keys[n], pack = pack, state = WAITING, line = pack[13]}
       end
     end
     local ends, moved, lives = fields(P .. 'ends', keys), fields(P .. 'moved', keys), lives_of(keys)
@@ -49,8 +50,8 @@ do
     stand_run(r.run, queue, queue, due - r.pack[6] * queue_of(queue).aging, 1)
     MADE_READY[queue], MOVED[queue] = true, MOVED[queue] or cmsgpack.pack({queue})
     LIVES[due] = LIVES[due] or cmsgpack.pack({0, 0, 0, 0, 0, due, 0, 0, 0, 0, '', 0, 0, 0})
-    add(PUT, P .. 'moved', r.key, MOVED[queue])
-    add(PUT, P .. 'lives', r.key, LIVES[due])
+    add(PUT, MOVED_KEY, r.key, MOVED[queue])
+    add(PUT, LIVES_KEY, r.key, LIVES[due])
     return 1
   end
 end

@@ -2,13 +2,13 @@
 -- A key-value write that may push jobs but moves none. A: see noting.lua; A[3]: most jobs of a queue.
 -- Returns whether each change was applied, the version and the time.
 if A[1] and not leads(A[1][1], A[1][2]) then return stale() end
-local done, held = held_changes()
-if #held == 0 then return answer(done, VERSION, NOW, 0) end
+local done, held, any = held_changes({})
+if not any then return answer(done, VERSION, NOW, 0) end
 local groups, fresh, jobs = {}, false, 0
-for _, change in ipairs(held) do
-  for _, group in ipairs(change[6]) do groups[#groups + 1], jobs = group, jobs + #group[7] end
-  for _, told in ipairs(change[5]) do put_news(told[1], told[2], told[3]) end
-  fresh = fresh or change[7]
+for _, rare in ipairs(held) do
+  for _, group in ipairs(rare[3]) do groups[#groups + 1], jobs = group, jobs + #group[7] end
+  for _, told in ipairs(rare[2]) do put_news(told[1], told[2], told[3]) end
+  fresh = fresh or rare[4]
 end
 if #groups > 0 then
   local _, n = choose(groups)
@@ -18,7 +18,7 @@ if #groups > 0 then
   NEW_WORK = n > 0
   if n > 0 then insert(groups) end
 end
-plan_notes(held)
+plan_notes(done, held)
 if next(PUT) or #TOUCHED > 0 then
   flush(#WRITE > 0 and write)
 elseif #WRITE > 0 then

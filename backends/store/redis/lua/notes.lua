@@ -17,7 +17,9 @@ for i, ask in ipairs(A[2]) do
 end
 for i, one in ipairs(A[3] > 0 and CALL('ZRANGE', P .. 'told', 0, A[3] - 1) or {}) do
   local told = cmsgpack.unpack(one)
-  if told[3] ~= RUNNING and byte(told[2], 1) ~= 126 then told[4] = '' end  -- as `shows_data` in core/kv/rules.py
+  if told[4] ~= '' and told[3] ~= RUNNING and byte(told[2], 1) ~= 126 then  -- as `as_read` in core/kv/rules.py
+    told[4] = cut(tostring(told[4] or ''), 1, 1)
+  end
   news[i] = told
 end
 for i, line in ipairs(A[4] ~= '' and CALL('ZRANGE', P .. 'notes:' .. A[4] .. ':lines', 0, -1) or {}) do

@@ -1,19 +1,21 @@
--- The shared part of key-value writes, by the rules of core/kv/rules.py. A[1] is {epoch, owner} or false.
--- A[2] has the changes, each {writes, conditions, change feed numbers to acknowledge, moves, feed entries to add,
--- groups of jobs, whether all must be new, execution or false, the workflow that must have no other feed entries or '',
--- topics, owner or ''}. Trailing fields that are empty are left out.
--- A condition is {kind, id, version, unexpired}. A write is {kind, id, wait list, position, from now, data or feed
--- number or false}, {kind, id} for a drop, or {kind, false, wait list, last position, as prefix} for a sweep.
+-- The shared part of key-value writes, by the rules of core/kv/rules.py. A[1] is {epoch, owner} or false. A[2] has the
+-- changes in columns, since a table for each row would cost more than its write. Each row begins with its change's
+-- number.
+--   1. the number of changes
+--   2. by kind, the columns of conditions: change, id, version, unexpired
+--   3. by kind, the columns of writes: change, id, wait list or false for a drop, position, from now, and data or feed
+--      number or false
+--   4. the columns of the feed entries to acknowledge: change, number
+--   5. the columns of moves: see note_moves.lua
+--   6. sweeps, each {change, kind, wait list, last position, as prefix}
+--   7. the rarer fields, each {change, feed entries to add, groups of jobs, whether all must be new, execution or false,
+--      the workflow that must have no other feed entries or '', topics, owner or '', feed numbers}
 -- An execution is {id, token, whether the change writes entries that are removed with its job}.
 local VERSION, held_changes, plan_notes, write_notes = WRITES + 1, nil, nil, nil
 do
-  -- key to id to entry or false; number to feed entry or false; workflow to feed numbers
-  local ROWS, HEARD, OTHERS = {}, {}, nil
-  -- command to key to arguments; changed wait lists
-  local LISTS, LINES = {HDEL = {}, HSET = {}, ZREM = {}, ZADD = {}}, {}
-
-  local EMPTY = {__index = {{}, {}, {}, {}, {}, {}, false, false, '', {}, ''}}
-  for _, change in ipairs(A[2]) do setmetatable(change, EMPTY) end
+  local CHANGES, EXPECTS, PUTS, HEARS, _, SWEEPS, RARE = unpack(A[2])
+  local HEARD, SAID, ACKED, OTHERS = {}, {}, {}, nil  -- by number: feed entries, their data; entries; by workflow
+  local KINDS = {}  -- see `kind_of`
 
   local function append(map, key, one, two)
     local list = map[key]
@@ -30,37 +32,33 @@ do
     if r and not has(r.flags, HAS_NOTES) then flag(r, HAS_NOTES) end
   end
 
-  local function row_of(key, id)
-    local rows = ROWS[key] or {}
-    ROWS[key] = rows
-    if rows[id] == nil then rows[id] = note_row(CALL('HGET', key, id)) or false end
-    return rows[id]
-  end
-
-  -- Load many entries in one read.
-  local function read_rows(key, writes)
-    local rows, ids = ROWS[key] or {}, {}
-    ROWS[key] = rows
-    for id in pairs(writes) do
-      if rows[id] == nil then ids[#ids + 1] = id end
+  local function read_feed(first, last, most)
+    for _, one in ipairs(CALL('ZRANGEBYSCORE', P .. 'told', first, last, 'LIMIT', 0, most)) do
+      local fine, n, _, _, data = pcall(cmsgpack.unpack, cut(one, 2))  -- without the list's head, it makes no table
+      if fine and type(n) == 'number' then HEARD[n], SAID[n] = one, data end
     end
-    for i, data in ipairs(fields(key, ids)) do rows[ids[i]] = note_row(data) or false end
   end
 
-  -- Load the entries and change feed entries of all conditions in few reads. Any that this misses are read singly.
-  local function read_conditions()
-    local expected, first, last, n = {}, math.huge, 0, 0
-    for _, change in ipairs(A[2]) do
-      for _, one in ipairs(change[2]) do
-        expected[one[1]] = expected[one[1]] or {}
-        expected[one[1]][one[2]] = true
+  local function test_hears(done)
+    local of, numbers, first, last = HEARS[1], HEARS[2], math.huge, 0
+    if not of then return end
+    for _, n in ipairs(numbers) do
+      if n < first then first = n end
+      if n > last then last = n end
+    end
+    read_feed(first, last, 3 * #numbers)
+    for i, n in ipairs(numbers) do
+      if not HEARD[n] then read_feed(n, n, 1) end
+      if not HEARD[n] then done[of[i]] = false end
+    end
+  end
+
+  local function test_expects(done, kind, of, ids, versions, unexpired)
+    for i, packed in ipairs(fields(P .. 'notes:' .. kind, ids)) do
+      local row = note_row(packed)
+      if (row and row[1] or 0) ~= versions[i] or (unexpired[i] and (row and row[3] or 0) <= NOW) then
+        done[of[i]] = false
       end
-      for _, number in ipairs(change[3]) do first, last, n = math.min(first, number), math.max(last, number), n + 1 end
-    end
-    for kind, ids in pairs(expected) do read_rows(P .. 'notes:' .. kind, ids) end
-    for _, one in ipairs(n > 2 and CALL('ZRANGEBYSCORE', P .. 'told', first, last, 'LIMIT', 0, 3 * n) or {}) do
-      local fine, told = pcall(cmsgpack.unpack, one)
-      if fine and type(told) == 'table' and type(told[1]) == 'number' then HEARD[told[1]] = one end
     end
   end
 
@@ -75,125 +73,136 @@ do
     return OTHERS[flow] or {}
   end
 
-  local function holds(change, happens)
-    for _, one in ipairs(change[2]) do
-      local row = row_of(P .. 'notes:' .. one[1], one[2])
-      if (row and row[1] or 0) ~= one[3] or (one[4] and (row and row[3] or 0) <= NOW) then return false end
-    end
-    local hears = change[9] ~= '' and {}
-    for _, n in ipairs(change[3]) do
-      HEARD[n] = HEARD[n] or CALL('ZRANGEBYSCORE', P .. 'told', n, n)[1]
-      if not HEARD[n] then return false end
-      if hears then hears[n] = true end
-    end
-    if hears then
-      for _, n in ipairs(others_of(change[9])) do
+  local function holds(rare)
+    if rare[6] ~= '' then
+      local hears = {}
+      for _, n in ipairs(rare[9]) do hears[n] = true end
+      for _, n in ipairs(others_of(rare[6])) do
         if not hears[n] then return false end
       end
     end
-    for _, one in ipairs(change[4]) do
-      if one[5] and not happens(one) then return false end
-    end
-    if change[11] ~= '' and not job_by_id(change[11]) then return false end
-    local run = change[8]
+    if rare[8] ~= '' and not job_by_id(rare[8]) then return false end
+    local run = rare[5]
     local r = run and job_by_id(run[1])
-    return not run or (r and r.state == RUNNING and has_token(r, run[2])) or false
+    return not run or (r and r.state == RUNNING and has_token(r, run[2]))
   end
 
-  -- Return whether each change's conditions hold, and those changes. `happens` tests whether a move would apply.
-  held_changes = function(happens)
-    local done, held, running = {}, {}, {}
-    for _, change in ipairs(A[2]) do
-      running[#running + 1] = change[8] and change[8][1] or nil
-      running[#running + 1] = change[11] ~= '' and change[11] or nil
+  -- Return whether each change's conditions hold, the rarer fields of those that do, and whether any does. The changes
+  -- in `failed` don't.
+  held_changes = function(failed)
+    local done, held, named, any = {}, {}, {}, false
+    for c = 1, CHANGES do done[c] = not failed[c] end
+    for kind, columns in pairs(EXPECTS) do test_expects(done, kind, unpack(columns)) end
+    test_hears(done)
+    for _, rare in ipairs(RARE) do
+      named[#named + 1] = rare[5] and rare[5][1] or nil
+      named[#named + 1] = rare[8] ~= '' and rare[8] or nil
     end
-    jobs_by_id(running)  -- all in one read
-    read_conditions()
-    for i, change in ipairs(A[2]) do
-      done[i] = holds(change, happens)
-      if done[i] then held[#held + 1] = change end
+    if named[1] then jobs_by_id(named) end  -- all in one read
+    for _, rare in ipairs(RARE) do
+      if done[rare[1]] and holds(rare) then held[#held + 1] = rare else done[rare[1]] = false end
     end
-    return done, held
+    for c = 1, CHANGES do any = any or done[c] end
+    return done, held, any
   end
 
-  -- Return the sorted set of a wait list that is to change.
-  local function set_of(key, line)
-    local set = key .. ':in:' .. line
-    LINES[set] = LINES[set] or {key, line}
-    return set
+  -- Return a kind's pending writes: the arguments for its hash, and by wait list those for the sorted sets.
+  local function kind_of(name)
+    local kind = KINDS[name]
+    if not kind then
+      kind = {key = P .. 'notes:' .. name, puts = {}, drops = {}, swept = {}, joins = {}, leaves = {}, sets = {}}
+      KINDS[name] = kind
+      check(kind.key, 'hash')
+      check(kind.key .. ':lines', 'zset')
+    end
+    return kind
   end
 
-  local function leaves(key, id, line)
-    append(LISTS.ZREM, set_of(key, line), id)
-  end
-
-  local function sweep(key, one)
-    local lines = one[5] and CALL('ZRANGEBYLEX', key .. ':lines', '[' .. one[3], '(' .. one[3] .. '\255') or {one[3]}
-    ROWS[key] = ROWS[key] or {}
+  local function sweep(kind, from, last, as_prefix)
+    local key = kind.key
+    local lines = as_prefix and CALL('ZRANGEBYLEX', key .. ':lines', '[' .. from, '(' .. from .. '\255') or {from}
     for _, line in ipairs(lines) do
-      for _, id in ipairs(CALL('ZRANGEBYSCORE', key .. ':in:' .. line, '-inf', exactly(one[4]))) do
-        ROWS[key][id] = false
-        append(LISTS.HDEL, key, id)
-        leaves(key, id, line)
+      for _, id in ipairs(CALL('ZRANGEBYSCORE', key .. ':in:' .. line, '-inf', exactly(last))) do
+        kind.swept[id], kind.drops[#kind.drops + 1] = true, id
+        append(kind.leaves, line, id)
       end
     end
   end
 
-  local last_line, last_place, last_data, last_packed
-  local function packed_row(line, place, data)
-    if line ~= last_line or place ~= last_place or data ~= last_data then
-      last_line, last_place, last_data, last_packed = line, place, data, cmsgpack.pack({VERSION, line, place, data})
+  -- The last write of an entry counts. Equal entries, like the plans of workflows that advance together, share a row.
+  local function put_or_drop(kind, done, of, ids, lines, places, from_now, values)
+    local olds, seen, puts, n = fields(kind.key, ids), {}, kind.puts, 0
+    local last_line, last_place, last_data, packed
+    for i = #ids, 1, -1 do
+      local id, line, data = ids[i], lines[i], values[i]
+      if done[of[i]] and not seen[id] then
+        local old = olds[i] and not kind.swept[id] and note_row(olds[i])
+        seen[id] = true
+        if old and old[2] ~= line then append(kind.leaves, old[2], id) end
+        data = line and (SAID[data] or type(data) == 'string' and data or old and old[4])
+        if data then
+          local place = from_now[i] and places[i] + NOW or places[i]
+          if line ~= last_line or place ~= last_place or data ~= last_data then
+            last_line, last_place, last_data, packed = line, place, data, cmsgpack.pack({VERSION, line, place, data})
+          end
+          puts[n + 1], puts[n + 2], n = id, packed, n + 2
+          append(kind.joins, line, exactly(place), id)
+        elseif not line then
+          kind.drops[#kind.drops + 1] = id
+        end
+      end
     end
-    return last_packed
   end
 
-  local function put_or_drop(key, id, one)
-    local old, line, data = row_of(key, id), one[3], one[6]
-    if old and old[2] ~= line then leaves(key, id, old[2]) end
-    if not line then return append(LISTS.HDEL, key, id) end
-    if type(data) == 'number' then data = cmsgpack.unpack(HEARD[data])[4] end
-    data = data or (old and old[4])
-    if not data then return end
-    local place = one[4] + (one[5] and NOW or 0)
-    append(LISTS.HSET, key, id, packed_row(line, place, data))
-    append(LISTS.ZADD, set_of(key, line), exactly(place), id)
+  local function name_sets(kind, lists)
+    local prefix, sets = kind.key .. ':in:', kind.sets
+    for line in pairs(lists) do
+      if not sets[line] then
+        sets[line] = prefix .. line
+        check(sets[line], 'zset')
+      end
+    end
   end
 
   -- Do all reads and type checks, since nothing may fail afterwards. A job's first entry needs a `flush`.
-  plan_notes = function(held)
-    local last = {}
-    for _, change in ipairs(held) do
-      for _, one in ipairs(change[1]) do
-        local key = P .. 'notes:' .. one[1]
-        last[key] = last[key] or {}
-        if one[2] then last[key][one[2]] = one else sweep(key, one) end
-      end
-      for _, n in ipairs(change[3]) do append(LISTS.ZREM, P .. 'told', HEARD[n]) end
-      if change[8] and change[8][3] and change[8][1] then note_job(change[8][1]) end
-      if change[11] ~= '' then note_job(change[11]) end
-      for _, topic in ipairs(change[10]) do RINGS[topic] = true end
+  plan_notes = function(done, held)
+    for _, one in ipairs(SWEEPS) do
+      if done[one[1]] then sweep(kind_of(one[2]), unpack(one, 3)) end
     end
-    for key, writes in pairs(last) do
-      check(key, 'hash')
-      check(key .. ':lines', 'zset')
-      read_rows(key, writes)
-      for id, one in pairs(writes) do put_or_drop(key, id, one) end
+    for name, columns in pairs(PUTS) do put_or_drop(kind_of(name), done, unpack(columns)) end
+    for _, kind in pairs(KINDS) do
+      name_sets(kind, kind.leaves)
+      name_sets(kind, kind.joins)
     end
-    for line in pairs(LINES) do check(line, 'zset') end
+    for i, c in ipairs(HEARS[1] or {}) do
+      if done[c] then ACKED[#ACKED + 1] = HEARD[HEARS[2][i]] end
+    end
+    for _, rare in ipairs(held) do
+      if rare[5] and rare[5][3] then note_job(rare[5][1]) end
+      if rare[8] ~= '' then note_job(rare[8]) end
+      for _, topic in ipairs(rare[7]) do RINGS[topic] = true end
+    end
+  end
+
+  local function write_kind(kind)
+    local filled, emptied, sets = {}, {}, kind.sets
+    bulk('HDEL', kind.key, kind.drops)
+    bulk('HSET', kind.key, kind.puts)
+    for line, ids in pairs(kind.leaves) do
+      bulk('ZREM', sets[line], ids)
+      if not kind.joins[line] and CALL('EXISTS', sets[line]) == 0 then emptied[#emptied + 1] = line end
+    end
+    for line, list in pairs(kind.joins) do
+      bulk('ZADD', sets[line], list)
+      local n = #filled
+      filled[n + 1], filled[n + 2] = '0', line
+    end
+    bulk('ZREM', kind.key .. ':lines', emptied)
+    bulk('ZADD', kind.key .. ':lines', filled)
   end
 
   write_notes = function()
-    for _, command in ipairs({'HDEL', 'HSET', 'ZREM', 'ZADD'}) do
-      for key, list in pairs(LISTS[command]) do bulk(command, key, list) end
-    end
-    local filled = {}
-    for key, line in pairs(LINES) do
-      if LISTS.ZADD[key] then
-        append(filled, line[1], '0', line[2])
-      elseif CALL('EXISTS', key) == 0 then
-        CALL('ZREM', line[1] .. ':lines', line[2])
-      end
-    end
-    for key, list in pairs(filled) do bulk('ZADD', key .. ':lines', list) end
+    for _, kind in pairs(KINDS) do write_kind(kind) end
+    bulk('ZREM', P .. 'told', ACKED)
   end
 end

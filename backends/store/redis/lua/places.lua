@@ -18,14 +18,20 @@ local function free_unique(pack)
 end
 
 -- Add a range to a wait list at `place`, or remove it if that is nil.
-local function stand_run(run, line, queue, place, jobs)
-  local score = place and exactly(place)
-  local key = P .. 'waits:' .. line
-  list_run(key, run, score, jobs)
-  if line == queue then return end
-  if line == LINE_LATER then list_run(P .. 'later:' .. queue, run, score, jobs) end
-  if begins(line, LINE_FOR_GATE) then list_run(P .. 'asks:' .. queue, run, place and 0, jobs) end
-  if not NAMED[key] and begins(line, '/') then NAMED[key] = {P .. 'waits', line} end
+local stand_run
+do
+  local SETS, FOR_GATE = {}, {}  -- by wait list: its sorted set; whether its jobs await admission
+  function stand_run(run, line, queue, place, jobs)
+    local key, score = SETS[line], place and exactly(place)
+    if not key then
+      key = P .. 'waits:' .. line
+      SETS[line], FOR_GATE[line] = key, line ~= queue and begins(line, LINE_FOR_GATE)
+      if line ~= queue and begins(line, '/') then NAMED[key] = {P .. 'waits', line} end
+    end
+    list_run(key, run, score, jobs)
+    if line == LINE_LATER and line ~= queue then list_run(P .. 'later:' .. queue, run, score, jobs) end
+    if FOR_GATE[line] then list_run(P .. 'asks:' .. queue, run, place and 0, jobs) end
+  end
 end
 
 local touch, flush, drop_run

@@ -2,9 +2,10 @@
 -- name: tell
 INSERT INTO callboard_news (id, state, data) VALUES (?, ?, ?)
 
--- Includes the data according to `shows_data` in core/kv/rules.py.
+-- Includes the data according to `as_read` in core/kv/rules.py.
 -- name: first
-SELECT n, id, state, CASE WHEN state = 3 OR id >= '~' THEN data END FROM callboard_news ORDER BY n LIMIT ?
+SELECT n, id, state, CASE WHEN state = 3 OR id >= '~' THEN data ELSE substr(data, 1, 1) END
+FROM callboard_news ORDER BY n LIMIT ?
 
 -- name: heard
 SELECT n FROM callboard_news WHERE n {ints ?} ORDER BY n {lock}
