@@ -309,3 +309,13 @@ def test_orders_ring_the_nodes(rig: Rig):
     assert ear.hears()
     rig.another().set_draining("n1", draining=True)
     assert ear.hears()
+
+
+def test_a_push_rings_a_leader_that_began_to_wait_after_pushes_that_rang_nobody(rig: Rig):
+    session, ear = rig.node(capacity=10), Ear(rig.another(), "leader")
+    assert [rig.push(one).rang for one in "abc"] == [False] * 3
+    rig.get(session, 3)
+    rig.store.assign(rig.epoch, Plan())
+    assert rig.store.assign(rig.epoch, Plan()).idle
+    assert [rig.push(one).rang for one in "de"] == [True, False]
+    assert ear.hears()

@@ -18,6 +18,7 @@ from callboard.backends.store.encrypted import Encryptor
 from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import InvalidArgument, PayloadTooLarge, Unserialisable
 from callboard.core.leader.due import DUE_TOPIC
+from callboard.core.limits.wait_lists import about_of
 from callboard.core.records import NewBatch, PushReceipt
 from callboard.core.storage.batches import PACK_MAX_BYTES, PIECES_MAX_BYTES, SHARES_MAX_BYTES, ids_in, parts_in
 from callboard.core.storage.ids import ids_from, split_id
@@ -25,6 +26,7 @@ from callboard.core.storage.payload_keys import PayloadKeys
 from callboard.pushes import job_template
 from callboard.pushes.batches import BATCH
 from callboard.pushes.job_template import new_job_id, new_job_ids, new_pack_ids
+from callboard.queue import template_of
 
 
 @callboard.job
@@ -247,6 +249,16 @@ def test_a_single_push_has_its_own_options_whatever_the_last_one_had(queue):
     assert [job.priority for job in jobs] == [0, 1, 2, 2, 2, 0, 0, 0]
     assert [job.id == "x" for job in jobs] == [at == 3 for at in range(8)]
     assert jobs[-1].body != jobs[-2].body
+
+
+def test_pushes_with_changing_keys_reuse_a_bounded_number_of_templates(queue, monkeypatch):
+    made = []
+    monkeypatch.setattr("callboard.queue._TEMPLATES_MAX", 3)
+    monkeypatch.setattr("callboard.queue.template_of", lambda *of: made.append(of[1]["limit"]) or template_of(*of))
+    for key in "ababcdb":
+        queue.push(packed.bind(), limit=key)
+    assert "".join(made) == "abcdb"
+    assert "".join(about_of(job.gate).keys[0] for job in queue.store.jobs) == "ababcdb"
 
 
 def test_single_pushes_hand_their_packer_on_but_not_the_room_of_a_large_job(queue, monkeypatch):

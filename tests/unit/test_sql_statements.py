@@ -25,7 +25,8 @@ ORDERS = {"standing.heard", "standing.clear", "standing.leave", "standing.lock",
 SAID = {"standing.tell"}
 READ = {"standing.given", "standing.last_hand"}
 TURNS = {"node.turns"}
-LONE = {"producer.push_lone", "producer.wake_lone", "notes.write_steps"}
+LONE = {"producer.push_lone", "producer.push_lone_ready", "producer.push_lone_waiting", "producer.wake_lone",
+        "producer.leader_waits", "producer.notify", "notes.write_steps"}
 LACKS = {
     "sqlite": {"bells.wake", "bells.missed", "bells.ring", "store.add_caller_counts", *POLLED, *WATCHED, *FOLDED,
                *KEPT_UP, *COMPLETED, *ORDERS, *SAID, *READ, *TURNS, *LONE, "board.fronts"},

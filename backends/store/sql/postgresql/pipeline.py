@@ -63,6 +63,9 @@ class Pipeline:
             raise psycopg.OperationalError("the connection is closed")
         adapter, requests = self._adapter, list[Request]()
         for statement, values in calls:
+            if not values:
+                requests.append(Request((statement, ()), (), ()))
+                continue
             encoded = adapter.dump_sequence(values, [PyFormat.AUTO] * len(values))
             requests.append(Request((statement, adapter.types), encoded, adapter.formats))
         return requests

@@ -40,9 +40,9 @@ def topic_of(job: NewJob) -> str:
     return DUE_TOPIC if job.delay_s > 0 else "leader"
 
 
-def values_of(job: NewJob, store_id: str, aging_s: float, most: int | None, now_ms: int | None,
-              channel: str | None) -> tuple[object, ...]:
-    """Return the parameters of `producer.push_lone`.
+def call_for(job: NewJob, store_id: str, aging_s: float, most: int | None, now_ms: int | None,
+             channel: str | None) -> tuple[str, tuple[object, ...]]:
+    """Return the name of the cheapest statement that can push the job, and its parameters.
 
     Args:
         job: A job for which `is_plain` is true.
@@ -55,6 +55,8 @@ def values_of(job: NewJob, store_id: str, aging_s: float, most: int | None, now_
     row = cast("LoneRow", lone_row(shared_of(job), aging_s))
     ready = row.state is JobState.READY
     by_order = channel is None and may_be_given((job,))
-    return (job.queue, job.name, job.priority, row.due_ms or 0, row.options, job.id, job.body, int(not ready),
-            int(ready), store_id, SCHEMA_VERSION, row.line, row.place, most, job.gate, now_ms, int(by_order), channel,
-            None if channel is None else f":{topic_of(job)}")
+    usual = "producer.push_lone_ready" if by_order else "producer.push_lone_waiting"
+    return usual if most is None and channel is None else "producer.push_lone", (
+        job.queue, job.name, job.priority, row.due_ms or 0, row.options, job.id, job.body, int(not ready), int(ready),
+        store_id, SCHEMA_VERSION, row.line, row.place, most, job.gate, now_ms, int(by_order), channel,
+        None if channel is None else f":{topic_of(job)}")
