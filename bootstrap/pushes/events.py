@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 from callboard.core.codec import SEALED
 from callboard.core.errors import NotFound, UsageError
 from callboard.core.kv import debounce, events
+from callboard.core.kv.admission import HOLDS
 from callboard.core.kv.children import ask_links
-from callboard.core.kv.runs import AWAITS
+from callboard.core.kv.runs import AWAITS, STEP, page_id
 from callboard.core.kv.values import ByIds
-from callboard.core.records import JobState
-from callboard.core.storage.ids import FLOW_NAME, flow_of
+from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 from callboard.core.text.printable import span
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 def send(store: JobStore, job_id: str, name: str, value: object, connection: object) -> bool:
     """See `Queue.send`."""
+    if connection is None and not is_member(job_id) and _woke(store, job_id, name, value):
+        return True
     job = _one_of(store, flow_of(job_id))
     if job is not None and job.line == debounce.LINE:  # leaders drop the events of a job that has no row
         left_ms = job.due_ms - store.store_now_ms()
@@ -33,18 +35,22 @@ def send(store: JobStore, job_id: str, name: str, value: object, connection: obj
         raise UsageError(f"the event {name!r} was not sent, as job {flow_of(job_id)} could not read it: this process "
                          "does not have the payload key that the job was pushed with, or has one and the job has none "
                          "(CALLBOARD_PAYLOAD_KEY)")
-    if job is not None and job.id == job_id and connection is None and _woke(store, job, name, value):
-        return True
     return events.send(store, job_id, name, value, connection)
 
 
-def _woke(store: JobStore, job: JobRecord, name: str, value: object) -> bool:
-    """Send the event and make a sleeping job ready in one write, which saves the leader a round. False: not sent."""
-    if job.state is not JobState.DELAYED or job.gate is not None or getattr(store, "is_stand_in", False):
+def _woke(store: JobStore, job_id: str, name: str, value: object) -> bool:
+    """Send the event and make a sleeping job ready in one write, which saves the leader a round. False: not sent.
+
+    The job is not read. Its entries tell whether it holds keys, and whether this process has its payload key.
+    """
+    if getattr(store, "is_stand_in", False):
         return False
-    found = store.notes([ByIds(AWAITS, [job.id]), ask_links(job.id, 1)])
-    awaits, children = found.notes
-    change = events.send_and_wake(awaits[0], name, value, found.now_ms) if awaits and not children else None
+    found = store.notes([ByIds(AWAITS, [job_id]), ByIds(STEP, [page_id(job_id, 0)]), ByIds(HOLDS, [job_id]),
+                         ask_links(job_id, 1)])
+    awaits, pages, holds, children = found.notes
+    if not (awaits and pages) or holds or children or pages[0].data.startswith(SEALED):
+        return False
+    change = events.send_and_wake(awaits[0], name, value, found.now_ms)
     return change is not None and store.note([change], durable=True).done[0]
 
 

@@ -14,6 +14,7 @@ SKIPS_MAX: Final = 63
 _POLL_S: Final = 0.001
 _EARLY: Final = 0.75
 """The share of the last wait after which the first poll comes. Earlier ones would only compete with the child."""
+_GROWTH: Final = 1.25
 
 
 @dataclass(slots=True)
@@ -34,8 +35,8 @@ class SlotWait:
         return None if waited_s >= WAIT_MAX_S else max(_POLL_S, _EARLY * self._took_s - waited_s, waited_s / 10)
 
     def succeeded(self, waited_s: float) -> None:
-        """Record that a child's result came in time."""
-        self._took_s, self._backoff = min(waited_s, WAIT_MAX_S), 0
+        """Record the wait before the poll that found a child's result. One slow child must not delay the next ones."""
+        self._took_s, self._backoff = min(waited_s, _GROWTH * self._took_s + _POLL_S), 0
 
     def failed(self) -> None:
         """Record that the parent has to sleep after all."""

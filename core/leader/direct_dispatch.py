@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.leader.eager_assign import head_start
 from callboard.core.leader.failure_detector import SUSPECT_SHARE
 from callboard.core.records import DirectDispatch, UniqueUntil
-from callboard.core.storage.ids import is_member, split_id
+from callboard.core.storage.ids import FLOW_NAME, MEMBER, is_member, split_id
 from callboard.core.storage.placement import ready_at_once
 
 if TYPE_CHECKING:
@@ -26,6 +26,7 @@ BODY_MAX_BYTES: Final = 4_096
 """Maximum body size, as the job travels in the notification. Larger ones take the usual path, which counts bytes."""
 QUEUES_MAX: Final = 1_000
 """Maximum queues for direct dispatch, because the leader rewrites all rules whenever it starts to wait."""
+_WITH_ROOT: Final = 2
 
 
 def direct_dispatches(survey: Survey, own: SessionId | None, but: Collection[str] = ()) -> tuple[DirectDispatch, ...]:
@@ -46,13 +47,19 @@ def direct_dispatches(survey: Survey, own: SessionId | None, but: Collection[str
 
 
 def may_be_given(jobs: Sequence[NewJob]) -> bool:
-    """Return whether a push may be dispatched directly: one ready job that frees no unique key when it starts."""
-    if len(jobs) != 1:
+    """Return whether the last job of a push may be dispatched directly.
+
+    That is a single job, or a workflow's only job, which is ready and frees no unique key when it starts.
+    """
+    if len(jobs) == 1:
+        alone = not is_member(jobs[0].id) and split_id(jobs[0].id) is None  # so it never shares an assigned range
+    else:
+        alone = len(jobs) == _WITH_ROOT and jobs[0].name == FLOW_NAME and jobs[1].id.startswith(jobs[0].id + MEMBER)
+    if not alone:
         return False
-    job = jobs[0]
+    job = jobs[-1]
     frees = job.unique is not None and job.unique_until is UniqueUntil.STARTED
-    alone = not is_member(job.id) and split_id(job.id) is None  # so it never shares an assigned range
-    return not frees and alone and ready_at_once(job) and len(job.body) <= BODY_MAX_BYTES
+    return not frees and ready_at_once(job) and len(job.body) <= BODY_MAX_BYTES
 
 
 def given_topic(session: SessionId, pool: str) -> str:

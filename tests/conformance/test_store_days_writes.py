@@ -100,6 +100,28 @@ def test_the_sender_wakes_a_job_that_sleeps_for_its_event(days):
     assert (days.work(), days.result(job_id)) == (1, 1)
 
 
+def test_an_event_for_a_sleeper_costs_its_sender_and_the_job_one_read_each(days, monkeypatch):
+    job_id, store, reads = days.queue.push(export.bind()), days.rig.store, []
+    days.work()
+    for read in (store.notes, store.job, store.records):
+        monkeypatch.setattr(store, read.__name__, lambda *args, _read=read: reads.append(args) or _read(*args))
+    assert days.queue.send(job_id, "go", 1)
+    assert len(reads) == 1
+    outcome = days.execute(days.take())
+    assert (outcome.kind, len(reads)) == (OutcomeKind.COMPLETED, 2)
+
+
+def test_the_sender_leaves_a_job_that_still_holds_its_key_to_the_leader(days):
+    job_id = days.queue.push(export.bind(), limit="k")
+    days.lead()
+    days.finish(days.execute(days.take()))
+    assert days.queue.send(job_id, "go", 1)
+    assert days.rig.state(job_id) is JobState.DELAYED
+    days.work()
+    days.work(1)
+    assert days.result(job_id) == 1
+
+
 def test_a_child_that_waits_for_the_same_event_is_woken_too(days):
     job_id = days.queue.push(parent.bind())
     days.work()

@@ -25,7 +25,15 @@ def test_a_short_child_begins_the_backoff_anew():
 
 def test_the_first_poll_comes_shortly_before_the_last_child_had_ended():
     wait = SlotWait()
-    wait.succeeded(0.02)
+    for _ in range(10):
+        wait.succeeded(0.02)
     assert 0.01 < wait.pause_s(0.0) < 0.02
     assert wait.pause_s(0.02) < 0.005
     assert wait.pause_s(WAIT_MAX_S) is None
+
+
+def test_one_slow_child_hardly_delays_the_first_poll_for_the_next():
+    wait = SlotWait()
+    for waited_s in (*[0.005] * 10, WAIT_MAX_S):
+        wait.succeeded(waited_s)
+    assert wait.pause_s(0.0) < 0.006

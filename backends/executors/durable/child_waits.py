@@ -51,6 +51,7 @@ class Child(Checkpoint):
     """A call of `job.run`."""
 
     prefix = memory.CHILD
+    begins_unread = True
 
     def __init__(self, call: Call, what: Any, options: Mapping[str, Any]) -> None:
         """Check the close policy. Raises InvalidArgument."""
@@ -70,7 +71,7 @@ class Child(Checkpoint):
     def begin(self, now_ms: int) -> None:
         """Push the child."""
         if not self.begun.child:
-            self.begun = Begun(now_ms, None, providers.child_workflows().new_id())
+            self.begun = Begun(max(now_ms, self.memory.now_ms()), None, providers.child_workflows().new_id())
         self._pushed_name = providers.child_workflows().push(self.begun.child, self._what, self.state.context,
                                                              self._options, self._link)
         self.memory.add(memory.PUSHED + self.name, self.begun.pack())
@@ -133,9 +134,7 @@ class Child(Checkpoint):
             return
         if stop is None or not (wait := _slot_wait(name)).is_due():
             return
-        begun_ns = boot_ns()
-        job = self._poll(wait, stop, begun_ns)
-        waited_s = (boot_ns() - begun_ns) / NS
+        job, waited_s = self._poll(wait, stop)
         result = None if job is None else early_result(store_of_jobs(), job)
         if result is None:
             wait.failed()
@@ -143,14 +142,18 @@ class Child(Checkpoint):
             wait.succeeded(waited_s)
             self.memory.add(self.name, encode_returned(result or None, None), timed=True)
 
-    def _poll(self, wait: SlotWait, stop: NodeStopSignal, begun_ns: int) -> JobRecord | None:
-        """Return the child's job if it ends in time. A notification would need a connection in each worker process."""
-        store, job_id = store_of_jobs(), only_job_of(self.begun.child)
+    def _poll(self, wait: SlotWait, stop: NodeStopSignal) -> tuple[JobRecord | None, float]:
+        """Return the child's job if it ends in time, and the wait before the last poll.
+
+        A notification would need a connection in each worker process.
+        """
+        store, job_id, begun_ns = store_of_jobs(), only_job_of(self.begun.child), boot_ns()
         while (pause_s := wait.pause_s((boot_ns() - begun_ns) / NS)) is not None and not stop.seen(pause_s):
+            waited_s = (boot_ns() - begun_ns) / NS
             job = next(iter(store.records([job_id])), None)
             if job is None or job.state not in LIVE:
-                return job
-        return None
+                return job, waited_s
+        return None, 0.0
 
     def awaited(self) -> list[Awaited]:
         """See `Wait`."""

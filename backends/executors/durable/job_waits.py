@@ -70,8 +70,19 @@ class JobWaits:
                 if wait.is_new and (outer := wait.call.outer) is not None and not self._slept_within(wait):
                     self._state.refuse(f"{wait.name!r} would wait within the step {outer.name!r}, which would run "
                                        "again from its top: wait in the job, between two steps")
-            if open_waits := [wait for wait in waits if not self._is_final(wait)]:
+                self._recall_event(wait)
+            open_waits = [wait for wait in waits if not self._is_final(wait)]
+            if not all(wait.is_new and wait.begins_unread for wait in open_waits):
                 self.poll(open_waits)
+            elif open_waits:
+                self._begin(open_waits)
+
+    def _recall_event(self, wait: Wait) -> None:
+        """Take a wait's own event from those read with the memory, unless it may be reopened since."""
+        own = wait.event_ids()[:1] if self._memory.first_events else ()
+        for note in self._memory.first_events:
+            if note.id in own and not events.answer_in(note).of_child:
+                self.seen.events.setdefault(note.id, note)
 
     def _slept_within(self, wait: Wait) -> bool:
         inner = (wait.call.outer and wait.call.outer.inner) or ()

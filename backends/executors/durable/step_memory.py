@@ -17,6 +17,7 @@ from callboard.core.execution.steps import OURS, pack_steps, told_compensated
 from callboard.core.kv.runs import (
     AWAITS,
     DATA,
+    EVENT,
     RETURNED,
     SAGA,
     SAGA_CHECK_MS,
@@ -45,6 +46,7 @@ CLOCK_MAX_AGE_NS: Final = NS
 """The age up to which the store's time is estimated from the last write."""
 _own: Final[list[JobStore]] = []
 _SURELY_FITS_BYTES: Final = 1 << 10
+_FIRST_EVENTS: Final = 8
 _last_write: Final[list[tuple[JobStore, int, int]]] = []
 """This process's last write of steps: the store, its time in ms, and this machine's in ns."""
 
@@ -81,6 +83,7 @@ class StepMemory:
         is_saga: True if the leader has to act should the job not complete.
         refusal: The reason why the job must not continue, or an empty string.
         stream_head: The head entry of the job's stream, if it has one.
+        first_events: The oldest events of its own mailbox, which save a woken job a read.
         before_write: A callback that stores what must be durable before a step counts as done.
     """
 
@@ -102,6 +105,7 @@ class StepMemory:
         self.starts_empty = self.is_read = self.is_saga = self._saw_old_node = False
         self.refusal = ""
         self.stream_head: Sequence[KvEntry] = ()
+        self.first_events: Sequence[KvEntry] = ()
         self.before_write: Callable[[], None] | None = None
         self._stores: dict[int, JobStore] = {}  # by process: to look the store up costs a quarter of a step
 
@@ -114,7 +118,7 @@ class StepMemory:
         with self._read_lock:
             job_id, store, refused = self._job_id, store or store_of_jobs(), ABSENT
             while not self.is_read:
-                pages, awaits, saga, data = self._entries(store)
+                pages, awaits, saga, data, self.first_events = self._entries(store)
                 self.stream_head = [note for note in data if note.id == stream_id(job_id)]
                 self._take_pages(pages)
                 self._kept = whole(self._pages)
@@ -133,10 +137,11 @@ class StepMemory:
                 self.is_read = self.is_saga or not saga
 
     def _entries(self, store: JobStore) -> Sequence[Sequence[KvEntry]]:
-        """Return the job's pages, waits, saga and other data, and note the store's time."""
+        """Return the job's pages, waits, saga, other data and first events, and note the store's time."""
         job_id = self._job_id
         asks: list[Ask] = [InList(STEP, job_id), ByIds(AWAITS, [job_id]), ByIds(SAGA, [job_id]),
-                           ByIds(DATA, [undone_id(job_id), stream_id(job_id)])]
+                           ByIds(DATA, [undone_id(job_id), stream_id(job_id)]),
+                           InList(EVENT, self.boxes[0], _FIRST_EVENTS)]
         for written, now_ms, at_ns in _last_write[:] if self.starts_empty and node_signal() else ():
             if written is store and boot_ns() - at_ns < CLOCK_MAX_AGE_NS:
                 self.read_ms, self._read_ns = now_ms, at_ns

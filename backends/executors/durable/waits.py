@@ -66,9 +66,11 @@ class Wait:
         prefix: The prefix of its entry in the job's memory.
         is_new: True if no earlier run has begun it.
         error: Its outcome, if that is a new failure.
+        begins_unread: True if it needs neither the store's time nor any entry to begin.
     """
 
     prefix = ""
+    begins_unread = False
 
     def __init__(self, call: Call) -> None:
         """Create the wait without reading the store."""

@@ -52,7 +52,7 @@ class MemoryBase:
         return self._table
 
     def _write(self, table: Table, jobs: Sequence[NewJob], now_ms: int, *, orders: bool = False) -> PushReceipt:
-        """Write new jobs atomically. With `orders`, a single job may be dispatched directly."""
+        """Write new jobs atomically. With `orders`, the last job may be dispatched directly."""
         ids: list[str] = []
         new: dict[str, NewJob] = {}
         holders: dict[str, str] = {}
@@ -78,9 +78,10 @@ class MemoryBase:
             if (queue := table.queues.get(name)) is not None and queue.refuses(count):
                 raise QueueFull(f"queue {name} may have {queue.limits.max_depth:,} jobs waiting, and {count:,} more "
                                 "don't fit; push again later, or raise its max_depth")
-        listened = self._notifier.topics() if orders and table.waiting and may_be_given(tuple(new.values())) else ()
+        direct = orders and table.waiting and len(new) == len(jobs) and may_be_given(jobs)
+        listened = self._notifier.topics() if direct else ()
         for job in new.values():
-            taker = taker_of(table, job.queue, now_ms, listened) if listened else None
+            taker = taker_of(table, job.queue, now_ms, listened) if listened and job.id == jobs[-1].id else None
             row = table.insert(job, now_ms)
             if taker is not None:
                 self._notifier.ring(hand(table, row, taker, now_ms))

@@ -15,7 +15,7 @@ from callboard.core.cluster.election import margin_s
 from callboard.core.errors import QueueError
 from callboard.core.execution.runs import EndKind
 from callboard.core.records import Epoch, JobState, OutcomeKind, SessionId, Step, TakenJob, Token
-from callboard.core.storage.ids import FLOW_NAME, is_member
+from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 
 from .entity_checks import EntityChecks
 from .limit_checks import LimitChecks
@@ -358,7 +358,8 @@ def _pushed(checks: Checks, old: Seen | None, new: Seen, _about: Any, newest: To
     checks.need(not drains, "{} is given to a node that drains", job_id)
     silent_s = checks.world.now - checks.beats[new.session]
     checks.need(silent_s < SESSION_TTL_S / 2, "{} is given to a node that was silent for {} s", job_id, silent_s)
-    return not new.gated and not is_member(job_id) and _kept(new, new._replace(attempts=0, losses=0, doubts=0))
+    others = [one for one in table.by_id if is_member(one) and one != job_id and flow_of(one) == flow_of(job_id)]
+    return not new.gated and not others and _kept(new, new._replace(attempts=0, losses=0, doubts=0))
 
 
 def _promoted(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:

@@ -15,12 +15,14 @@ if queue then return refuse('full', queue, holds, most, more) end
 if n == 0 then return answer(ids, 0, false) end
 
 -- A waiting leader may have left a direct dispatch rule.
-local group, told = A[1][1], nil
-local q = A[3] and STORE[5] == '1' and queue_of(group[1])
+local group, told = A[1][#A[1]], nil
+local q = A[3] and all_new and STORE[5] == '1' and queue_of(group[1])
 local to = q and q.order and q.idle and not q.paused and standing(group[1], q.order)
 insert(A[1], to and function(run, data)
   SET.hand = to.named
-  told = give(put, to, group[1], run, data, group[8][1], group[9] and -1 or options_of(read_pack(data)).keep)
+  local keep = (group[9] or group[13]) and -1 or options_of(read_pack(data)).keep  -- as `keep_of`
+  told = give(put, to, group[1], run, data, group[8][1], keep)
+  RINGS.flows = nil  -- the leader has nothing to do for a workflow until its only job ends
   if STORE[8] then put('ZADD', P .. 'changed', WRITES + 1, to.session) end  -- as `note` in `pools`
 end)
 NEW_WORK = true
