@@ -125,8 +125,9 @@ def _real(name: str, contender: Contender) -> Contender:
 _REAL = (*(_real(f"{pool}-{place}", _ours(place, pool)) for place in ("redis", "sqlite", "postgresql")
            for pool in ("process", "thread")),
          _real("thread-mariadb", _ours("mariadb", "thread")),
-         *(_real(f"capped-{place}", replace(_ours(place, "thread"), title=f"bare limit, {place}, thread",
-                                            module="capped_peer")) for place in _STORES[:-1]),
+         *(_real(f"{name}-{place}", replace(_ours(place, "thread"), title=f"{title}, {place}, thread",
+                                            module=f"{name}_peer"))
+           for name, title in (("capped", "no admission"), ("admitting", "bare admission")) for place in _STORES[:-1]),
          _real("dbos", _peer("dbos", "DBOS, postgresql", "dbos", "postgresql")),
          _real("celery", _peer("celery", "Celery, redis, prefork", "celery", "redis", "prefork")))
 _SLOW = {"arq", "saq", "celery-threads", "rq", "rq-simple"}

@@ -71,11 +71,12 @@ LIMITS: Final = (
 """),
     Limit(("jobs with tenants", "jobs with keys"), "Keys and tenants", f"""\
 - **The profile:** [admission is a write of its own]({_REAL}), and the leader reads each completion back.
-- **The bare limit** is in the table: the next job of a key or a tenant waits until an end is stored, and a plain one
-  does not. Even with free admission, that leaves less than the goal for keys, and about the goal for tenants.
+- **The bare limits** are [in the table](#keys-tenants-steps-and-workflows): the next job of a key or a tenant waits
+  until an end is stored, and a plain one does not. With no admission at all, that leaves less than the goal for keys,
+  and about the goal for tenants. Moving tenants' jobs to the ready list by bare statements takes them below it.
 - **Tried:** one read for all wait lists of a round, and admission and completion in bulk.
-- **What would have to change:** to come near the limit, the leader would have to admit a job by assigning it. To pass
-  it, nodes would have to hand keys on by themselves, and a push would have to rank its tenant's job.
+- **What would have to change:** to save that move, the leader would have to admit a job by assigning it. To be clear of
+  the goal, nodes would have to hand keys on by themselves, and a push would have to rank its tenant's job.
 """),
     Limit(("steps on",), "Steps", f"""\
 - **The profile:** [worker process, server and node]({_REAL}) share two cores, and none dominates.
@@ -92,7 +93,8 @@ LIMITS: Final = (
     Limit(("time of a",), "Waking a durable function", f"""\
 - **The profile:** [store operations that wait for each other]({_REAL}). A waiting job gives up its slot, so the leader
   has to assign it again and it has to replay. In DBOS it keeps its thread.
-- **Tried:** the sender of an event wakes the job by itself, and a parent waits for a short child in its slot.
-- **What would have to change:** a woken job or a child would have to go straight to a node, as a pushed job does.
+- **Tried:** the sender of an event wakes the job by itself. A child goes straight to a node, and its parent waits for a
+  short one in its slot.
+- **What would have to change:** a woken job would have to go straight to a node, too.
 """),
 )

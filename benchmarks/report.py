@@ -46,9 +46,10 @@ workers and the server, until half a second after the last job. A key lets one j
 callboard's default executor. DBOS polls its two queues every 10 ms, and its waits keep their thread;
 callboard's give up the slot, but for a [short child](../docs/durable.md#child-jobs).
 
-The *bare limit* runs plain jobs, without any admission. It only assigns no more at a time than keys or tenants allow:
-100 jobs for 100 keys, and for tenants the [window](../docs/limits.md#multi-tenant-fairness), which starts at two jobs
-per slot and doubles."""
+*No admission* runs plain jobs, and only assigns no more at a time than keys or tenants allow: 100 jobs for 100 keys,
+and for tenants the [window](../docs/limits.md#multi-tenant-fairness), which starts at two jobs per slot and doubles.
+It is the bare limit of keys. *Bare admission* runs the tenants' real jobs in that window, but its leader only empties
+the change feed and moves jobs to the ready list, without fence, fairness or record. It is the bare limit of tenants."""
 _BYTES_HEAD = ["", "bytes of a waiting job"]
 _BYTES_NOTE = """\
 By how much an empty store grows for each no-op job of a bulk push: on Redis the memory without buffers, elsewhere the
