@@ -156,9 +156,8 @@ GOALS = (
     _redis("RSS, thread, against Dramatiq", 0.9, "rss", "dramatiq", less=True),
     *(Goal(f"jobs with {what} on {store}, thread, against plain ones", 0.5,
            _against_plain(f"real-thread-{store.lower()}", what),
-           limit=_against_plain(f"real-{bare}-{store.lower()}", what))
-      for what, bare in (("tenants", "admitting"), ("keys", "capped"))
-      for store in ("Redis", "SQLite", "PostgreSQL", "MariaDB")),
+           limit=_against_plain(f"real-admitting-{store.lower()}", what))
+      for what in ("tenants", "keys") for store in ("Redis", "SQLite", "PostgreSQL", "MariaDB")),
     Goal("steps on PostgreSQL, thread, against DBOS", 5, _Against(_REAL, "real-dbos", "real steps")),
     Goal("chains on Redis, thread, against Celery", 10, _Against("real-thread-redis", "real-celery", "real chain")),
     *(Goal(f"single push on {store} against the fastest peer", 1,

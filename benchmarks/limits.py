@@ -72,8 +72,8 @@ LIMITS: Final = (
     Limit(("jobs with tenants", "jobs with keys"), "Keys and tenants", f"""\
 - **The profile:** [admission is a write of its own]({_REAL}), and the leader reads each completion back.
 - **The bare limits** are [in the table](#keys-tenants-steps-and-workflows): the next job of a key or a tenant waits
-  until an end is stored, and a plain one does not. With no admission at all, that leaves less than the goal for keys,
-  and about the goal for tenants. Moving tenants' jobs to the ready list by bare statements takes them below it.
+  until an end is stored, and a plain one does not. With no admission at all, some stores are below the goal
+  already. Moving the jobs to the ready list by bare statements takes the others below it.
 - **Tried:** one read for all wait lists of a round, and admission and completion in bulk.
 - **What would have to change:** to save that move, the leader would have to admit a job by assigning it. To be clear of
   the goal, nodes would have to hand keys on by themselves, and a push would have to rank its tenant's job.

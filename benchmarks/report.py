@@ -48,8 +48,8 @@ callboard's give up the slot, but for a [short child](../docs/durable.md#child-j
 
 *No admission* runs plain jobs, and only assigns no more at a time than keys or tenants allow: 100 jobs for 100 keys,
 and for tenants the [window](../docs/limits.md#multi-tenant-fairness), which starts at two jobs per slot and doubles.
-It is the bare limit of keys. *Bare admission* runs the tenants' real jobs in that window, but its leader only empties
-the change feed and moves jobs to the ready list, without fence, fairness or record. It is the bare limit of tenants."""
+*Bare admission* is the bare limit of the goals. It runs the real jobs under the same caps, but its leader only empties
+the change feed and moves jobs to the ready list, without fence, fairness or record."""
 _BYTES_HEAD = ["", "bytes of a waiting job"]
 _BYTES_NOTE = """\
 By how much an empty store grows for each no-op job of a bulk push: on Redis the memory without buffers, elsewhere the

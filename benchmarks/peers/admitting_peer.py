@@ -1,23 +1,23 @@
-"""The bare limit of tenants: real jobs of tenants, which the leader admits by bare statements.
+"""The bare limit of keys and tenants: their real jobs, which the leader admits by bare statements.
 
-A round empties the change feed, and moves as many jobs to the ready list as the window allows. It reads no job, decides
-nothing, records no admission, and is neither fenced nor fair. All else is a real node.
+A round empties the change feed, and moves as many jobs to the ready list as the keys or the window allow. It reads no
+job, decides nothing, records no admission, and is neither fenced nor fair. All else is a real node.
 """
 
 from __future__ import annotations
 
 import time
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
 import work
-from callboard_peer import URL, enter, leave, push, push_plain, push_tenant, setup
+from callboard_peer import URL, enter, leave, push, push_key, push_plain, push_tenant, setup
 from callboard_peer import WORKER as _WORKER
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-__all__ = ["enter", "leave", "push", "push_plain", "push_tenant", "setup"]
+__all__ = ["enter", "leave", "push", "push_key", "push_plain", "push_tenant", "setup"]
 WORKER = ["-c", "import admitting_peer; admitting_peer.serve()", *_WORKER[2:]]
 _SQL_MOVE = """\
 UPDATE callboard_waits SET line = 'default' WHERE pack <= {last} AND line <> 'default'
@@ -26,12 +26,12 @@ _SQL_LAST = """\
 SELECT count(*), max(pack) FROM (SELECT pack FROM callboard_waits WHERE line <> 'default' ORDER BY pack LIMIT {jobs}) t
 """
 _REDIS_ENDS = """\
-local ends = 0
-for _, one in ipairs(redis.call('ZRANGE', ARGV[1] .. 'told', 0, -1)) do
+local ends, feed = 0, redis.call('ZRANGE', ARGV[1] .. 'told', 0, -1)
+for _, one in ipairs(feed) do
   if not string.find(one, '/wait', 1, true) then ends = ends + 1 end
 end
 redis.call('DEL', ARGV[1] .. 'told')
-return ends
+return {ends, #feed}
 """
 _REDIS_MOVE = """\
 local P, room, runs, ready, moved, here = ARGV[1], tonumber(ARGV[2]), {}, {}, {}, cmsgpack.pack({'default'})
@@ -57,13 +57,14 @@ return #runs
 """
 
 
-def _sql_round(store: Any, room_after: Callable[[int], int]) -> int:
+def _sql_round(store: Any, room_after: Callable[[int, int], int]) -> int:
     from callboard.core.records import JobState  # noqa: PLC0415 - the agent needs none of this
 
     with store._act() as tx:  # noqa: SLF001 - a connection of its own would sleep on SQLite's lock
         run = tx._connection.run  # noqa: SLF001 - as above
         states = run("DELETE FROM callboard_news RETURNING state", ()).fetchall()
-        jobs, last = run(_SQL_LAST.format(jobs=room_after(states.count((JobState.COMPLETED,)))), ()).fetchone()
+        room = room_after(states.count((JobState.COMPLETED,)), len(states))
+        jobs, last = run(_SQL_LAST.format(jobs=room), ()).fetchone()
         if jobs:
             run(_SQL_MOVE.format(last=last), ())
             tx.moved("default", JobState.WAITING, JobState.READY, jobs)
@@ -77,29 +78,33 @@ def _redis_scripts() -> list[Any]:
     return list(map(redis.Redis.from_url(URL, protocol=2).register_script, (_REDIS_ENDS, _REDIS_MOVE)))
 
 
-def _redis_round(store: Any, room_after: Callable[[int], int]) -> int:
+def _redis_round(store: Any, room_after: Callable[[int, int], int]) -> int:
     (ends, move), prefix = _redis_scripts(), store._key.removesuffix(b"store")  # noqa: SLF001 - its keys are private
-    return int(move(args=[prefix, room_after(ends(args=[prefix]))]))
+    return int(move(args=[prefix, room_after(*ends(args=[prefix]))]))
 
 
 def serve() -> None:
     """Be a node whose leader admits by bare statements."""
     from callboard.actors.workflows import LOOK_S, Flows  # noqa: PLC0415 - the agent needs none of this
     from callboard.cli.main import main  # noqa: PLC0415 - as above
+    from callboard.core.limits.wait_lists import KEY  # noqa: PLC0415 - as above
     from callboard.core.limits.window import Window  # noqa: PLC0415 - as above
 
-    window, unfinished, admit = Window(), 0, _redis_round if URL.startswith("redis") else _sql_round
+    window, unfinished, keys, admit = Window(), 0, 0, _redis_round if URL.startswith("redis") else _sql_round
 
-    def room_after(ends: int) -> int:
-        nonlocal unfinished
+    def room_after(store: Any, ends: int, records: int) -> int:
+        nonlocal unfinished, keys
+        if records > ends:  # a new backlog
+            keys = len(store.lines([], lengths_of=KEY).lengths)
         unfinished, now_ms = unfinished - ends, int(time.monotonic() * 1000)
         for _ in range(ends):
             window.ended(now_ms)
-        return max(0, window.room(int(work.SLOTS), now_ms) - unfinished)
+        return max(0, (keys or window.room(int(work.SLOTS), now_ms)) - unfinished)
 
     def advance(flows: Any, *_: object) -> float:
         nonlocal unfinished
-        flows._ready = jobs = admit(flows._parts.store, room_after)  # noqa: SLF001 - it stands in for a method
+        store = flows._parts.store  # noqa: SLF001 - it stands in for a method
+        flows._ready = jobs = admit(store, partial(room_after, store))  # noqa: SLF001 - as above
         unfinished += jobs
         return LOOK_S
 

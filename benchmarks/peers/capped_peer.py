@@ -1,4 +1,4 @@
-"""The bare limit of keys: plain jobs, of which no more are assigned at a time than keys or tenants allow.
+"""Keys and tenants without admission: plain jobs, of which no more are assigned at a time than those allow.
 
 Nothing is admitted, held or reported. So it is what jobs with keys or tenants would reach if their admission were free.
 """

@@ -212,13 +212,12 @@ def test_all_real_work_is_measured():
 
 @pytest.mark.slow
 @pytest.mark.linux
-@pytest.mark.parametrize(("limit", "shapes"), [("capped-sqlite", ("keys", "tenants")),
-                                               ("admitting-sqlite", ("tenants",)), ("admitting-redis", ("tenants",))])
-def test_the_bare_limits_of_keys_and_tenants_are_measured(limit, shapes):
+@pytest.mark.parametrize("limit", ["capped-sqlite", "admitting-sqlite", "admitting-redis"])
+def test_the_bare_limits_of_keys_and_tenants_are_measured(limit):
     with places.Places() as empty:
         once = trial.Trial(contenders.BY_NAME[f"real-{limit}"], empty, trial.Size(0.1, 150, 1, 1, 1.0), 0.0)
         once.run()
-    assert all(once.values[f"real {name}"] > 0 for name in ("plain", *shapes))
+    assert all(once.values[f"real {name}"] > 0 for name in ("plain", "keys", "tenants"))
     assert "real own key" not in once.values
 
 
