@@ -26,6 +26,11 @@ _SPEED: Final = "../docs/internals/speed.md"
 _REAL: Final = f"{_SPEED}#keys-tenants-steps-and-workflows"
 
 LIMITS: Final = (
+    Limit(("drain on SQLite",), "The drain on SQLite", f"""\
+- **The profile:** [node and worker process take about the same]({_SPEED}#a-drain), and much of the node's
+  part is wake-ups. The goal lies within the range of the repetitions, both callboard's and Huey's.
+- **Tried:** more prefetched jobs, and filling the leader's own node without a survey. Neither was faster.
+"""),
     Limit(("CPU for a job",), "CPU for jobs that take a while", f"""\
 - **The profile:** [wake-ups]({_SPEED}#jobs-that-take-a-while), not work. The node takes three quarters: it hears of
   ends, marks starts, tells the store and asks for more, while others' threads do all in one process.
