@@ -79,7 +79,7 @@ def _redis_scripts() -> list[Any]:
 
 
 def _redis_round(store: Any, room_after: Callable[[int, int], int]) -> int:
-    (ends, move), prefix = _redis_scripts(), store._key.removesuffix(b"store")  # noqa: SLF001 - its keys are private
+    (ends, move), prefix = _redis_scripts(), store._key.removesuffix(b"store")  # noqa: SLF001 - no API names its keys
     return int(move(args=[prefix, room_after(*ends(args=[prefix]))]))
 
 

@@ -15,6 +15,7 @@ _POLL_S: Final = 0.001
 _EARLY: Final = 0.75
 """The share of the last wait after which the first poll comes. Earlier ones would only compete with the child."""
 _GROWTH: Final = 1.25
+"""The factor by which one child can raise the estimate."""
 
 
 @dataclass(slots=True)

@@ -176,5 +176,6 @@ def writes_of(changes: Iterable[Change], now_ms: int) -> Writes:
 
 def as_read(change: JobChange) -> JobChange:
     """Return a change-feed entry as it is read. A workflow job's result may be large, so only its first byte is."""
-    whole = not change.data or change.state is JobState.RUNNING or change.job_id.startswith(GATE)
-    return change if whole else change._replace(data=(change.data or b"")[:1])
+    if change.data is None or change.state is JobState.RUNNING or change.job_id.startswith(GATE):
+        return change
+    return change._replace(data=change.data[:1])

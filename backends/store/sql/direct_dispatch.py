@@ -1,6 +1,6 @@
 """Direct dispatch for stores whose commits wait for the disk; see `core/leader/direct_dispatch.py`.
 
-A push reads the dispatch target along with the queue's settings. Only if there is one does a single-job push lock the
+A push reads the dispatch target along with the queue's settings. Only if there is one does a qualifying push lock the
 session and the queue, in the round trip that writes the job. It skips locked rows, so it never waits for them.
 """
 

@@ -1,4 +1,4 @@
--- Direct dispatch: a push assigns its single job by the waiting leader's rule; see core/leader/direct_dispatch.py.
+-- Direct dispatch: a push assigns its one ready job by the waiting leader's rule; see core/leader/direct_dispatch.py.
 -- `SUSPECT` is the fraction of a session's TTL for which its node may be silent. To save time, the functions are
 -- defined only if a leader waits.
 local standing, give
