@@ -67,6 +67,13 @@ class InvalidJob(UsageError):
 class AppImportFailed(UsageError):
     """Raised when the module or script that defines the jobs can't be imported. The message ends with the cause."""
 
+    def __init__(
+        self, message: str = "", job: object = None, cause: BaseException | None = None, *, kind: str = "",
+    ) -> None:
+        """Also store `kind`, the class name of the import's error, which may be in another process."""
+        super().__init__(message, job, cause)
+        self.kind = kind
+
 
 class InvalidArgument(UsageError):
     """Raised when a value is out of its range or of the wrong type."""

@@ -11,7 +11,7 @@ from callboard.backends.executors.lifecycle_hooks import HookFailed
 from callboard.backends.executors.options import KINDS
 from callboard.backends.executors.pool import ChildPool
 from callboard.core.checks import did_you_mean
-from callboard.core.errors import CROWDED, AppImportFailed, UnknownOption
+from callboard.core.errors import AppImportFailed, UnknownOption
 
 if TYPE_CHECKING:
     from callboard.backends.executors.options import ExecutorOptions, Kind
@@ -114,11 +114,11 @@ class HostBase:
     def _rest(self) -> None:
         """Release resources that are not needed now."""
 
-    def _failed(self, why: str) -> None:
-        """Record that the app can't be imported."""
+    def _failed(self, why: str, kind: str = "", *, crowded: bool = False) -> None:
+        """Record that the app can't be imported. `kind` is the class name of the import's error."""
         if not self._imported.is_set():
-            kind = _Crowded if CROWDED in why else AppImportFailed
-            self._error = kind(f"{', '.join(self.app)} can't be imported: {why[:WHY_MAX]}")
+            error_class = _Crowded if crowded else AppImportFailed
+            self._error = error_class(f"{', '.join(self.app)} can't be imported: {why[:WHY_MAX]}", kind=kind)
             self._imported.set()
 
     def _log_event(self, event: str, **fields: str | float) -> None:

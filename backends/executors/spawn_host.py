@@ -28,7 +28,7 @@ from callboard.backends.system.common import socket_pair
 from callboard.backends.system.families import Families
 from callboard.backends.threads import started
 from callboard.core.definitions.job_spec import JobSpec
-from callboard.core.errors import CodecError, in_words
+from callboard.core.errors import CodecError, in_words, is_crowded
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -140,7 +140,7 @@ class SpawnHost(HostBase):
         try:
             self._spare = self._bear()
         except OSError as error:
-            self._failed(f"its process could not be started: {in_words(error)}")
+            self._failed(f"its process could not be started: {in_words(error)}", crowded=is_crowded(error))
 
     def _bear(self) -> SpawnedProcess:
         """Spawn a process. On OSError, nothing is left behind."""
@@ -192,6 +192,7 @@ class SpawnHost(HostBase):
                 case [FromTemplate.READY, specs]:
                     self._ready(process, specs)
                 case [FromTemplate.FAILED, [str(kind), str(text), str(traceback)]]:
+                    process.error_kind = kind
                     self._give_up(process, why_not_imported(kind, text, traceback))
                 case _:
                     self._give_up(process, "its process sent a malformed message")
@@ -246,7 +247,7 @@ class SpawnHost(HostBase):
             output.close()
         why = process.why or f"its process ended with status {status}"
         if not self._imported.is_set():
-            self._failed(why if process.why else "\n".join([why, *self._tail]))
+            self._failed(why if process.why else "\n".join([why, *self._tail]), process.error_kind)
         elif process.why and not self._stopping:
             self._log_event("child.import_failed", reason=why[:WHY_MAX])
 
@@ -280,6 +281,7 @@ class SpawnedProcess:
     def __init__(self, host: HostBase, families: Families, tell: Tell) -> None:
         """Spawn the process. On OSError or RuntimeError, nothing is left behind."""
         self.imported = False
+        self.error_kind = ""
         self.why = ""
         self.since_s = host.clock.boot_s()
         self.link: SpawnedLink | None = None

@@ -24,4 +24,5 @@ def import_jobs(app: tuple[str, ...]) -> None:
         except BaseException as error:
             trace = shorten_traceback("".join(traceback.format_exception(error)), TRACE_CHARS)
             raise AppImportFailed(f"the app {' '.join(app)} can't be imported: {type(error).__name__}: "
-                                  f"{' '.join(str(error).split())}\n{trace}", cause=error) from error
+                                  f"{' '.join(str(error).split())}\n{trace}",
+                                  cause=error, kind=type(error).__name__) from error

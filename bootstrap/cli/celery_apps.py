@@ -123,7 +123,7 @@ def _ask(config: Config, *, make_tables: bool) -> AppSettings:
             process.kill()
     found: dict[str, Any] = json.loads(line) if line else {"error": f"its process ended with {process.returncode}"}
     if "error" in found:
-        raise AppImportFailed(f"{', '.join(app)} can't be imported: {found['error']}")
+        raise AppImportFailed(f"{', '.join(app)} can't be imported: {found['error']}", kind=found.get("kind", ""))
     return AppSettings(**found)
 
 
@@ -137,7 +137,7 @@ def answer(app: Sequence[str], make_tables: bool) -> NoReturn:  # noqa: FBT001 -
         if "callboard.celery" in sys.modules:
             found = import_module("callboard.celery.node_settings").app_settings(make_tables=make_tables)
     except BaseException as error:  # noqa: BLE001 - from user code; the node reports it
-        found = {"error": f"{type(error).__name__}: {error}\n{traceback.format_exc()}"}
+        found = {"error": f"{type(error).__name__}: {error}\n{traceback.format_exc()}", "kind": type(error).__name__}
     out.write(f"{json.dumps(found)}\n")
     out.flush()
     os._exit(0)
