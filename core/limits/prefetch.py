@@ -8,11 +8,11 @@ prefetched job per short job, up to its concurrency limit, and loses half of the
 from __future__ import annotations
 
 from collections import Counter
-from functools import lru_cache
 from itertools import groupby, islice
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.caches import transient_cache
 from callboard.core.limits.permits import ASKS, FREE, PREFETCHED
 from callboard.core.limits.wait_lists import about_of
 from callboard.core.records import ADMITTED, AdmissionStep, Assignment, JobState, LimitedRow, SessionId
@@ -33,7 +33,7 @@ _LEVEL_MAX: Final = 2
 """Maximum jobs per slot: one running and its prefetched job. More would tie a key to a node without slots for it."""
 
 
-@lru_cache(maxsize=4096)
+@transient_cache
 def key_to_hand_over(key_spec: bytes) -> str | None:
     """Return the key that a job may take over and pass on; None unless it has exactly one and may be deferred."""
     about = about_of(key_spec)

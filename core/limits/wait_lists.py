@@ -7,9 +7,9 @@ thus make a few hundred change feed entries, and delay no others.
 
 from __future__ import annotations
 
-from functools import lru_cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.caches import transient_cache
 from callboard.core.definitions.options import PRIORITY_MAX
 from callboard.core.errors import CodecError
 from callboard.core.limits.key_spec import KeySpec, unpack_about
@@ -30,7 +30,7 @@ NO_TICKET: Final = _PRIORITY_MS
 """Offset of the time at which a job joins a serial key's list. Returning followers sort before it, by ticket."""
 
 
-@lru_cache(maxsize=4096)
+@transient_cache
 def about_of(key_spec: bytes) -> KeySpec:
     """Decode a job's key spec. An unreadable one counts as empty, so that it blocks no other job."""
     try:
@@ -59,7 +59,7 @@ def is_of_tenant(key_spec: bytes | None, tenant: str) -> bool:
     return key_spec is not None and _tenant_in(key_spec) == tenant
 
 
-@lru_cache(maxsize=4096)
+@transient_cache
 def _tenant_in(key_spec: bytes) -> str | None:
     tenant = about_of(key_spec).tenant
     return None if tenant is None else tenant.name
@@ -72,7 +72,7 @@ def wait_list_of(about: KeySpec, key: str | None) -> str:
     return f"{TENANT}{about.queue} {about.tenant.name if about.tenant else ''}"
 
 
-@lru_cache(maxsize=4096)
+@transient_cache
 def key_of_list(wait_list: str) -> str | None:
     """Return the key that a wait list belongs to, if any."""
     if wait_list.startswith(SHARE):
@@ -112,7 +112,7 @@ def asked_ms_of(position: int) -> int:
     return position % _PRIORITY_MS
 
 
-@lru_cache(maxsize=4096)
+@transient_cache
 def first_wait_list(key_spec: bytes, delay_ms: int) -> tuple[str, int]:
     """Return a new job's wait list, and its position as an offset from the store's clock.
 

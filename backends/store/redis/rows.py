@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
+from callboard.core.caches import transient_cache
 from callboard.core.error_record import encode_error
 from callboard.core.errors import CodecError, StoreError
 from callboard.core.execution.run_entries import progress_in
@@ -139,7 +140,7 @@ def given_job(payload: bytes) -> TakenJob | None:
         return None
 
 
-@lru_cache(maxsize=4096)
+@transient_cache
 def _shared(name: bytes, queue: bytes, packed: bytes) -> tuple[str, str, BatchOptions]:
     """Decode the fields that many batches share. Few distinct values occur."""
     options = unpack_options(packed)

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import logging
-from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
 from callboard.backends.store.refusals import pool_view
+from callboard.core.caches import transient_cache
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.records import NodeInfo, PoolReport, QueueShare, SessionId, SessionView
@@ -54,7 +54,7 @@ def view(found: Sequence[Any]) -> SessionView:
                        isolating=alone > 0)
 
 
-@lru_cache(maxsize=4_096)  # decoding dominates a survey's cost
+@transient_cache  # decoding dominates a survey's cost
 def _info(data: bytes) -> NodeInfo:
     match decode(data, max_bytes=_INFO_MAX_BYTES):
         case [str(node), str(boot_id), str(host), int(pid), str(version), str(socket), int(started_ms), *_]:
@@ -63,7 +63,7 @@ def _info(data: bytes) -> NodeInfo:
             raise CodecError("not a node's description")
 
 
-@lru_cache(maxsize=256)  # few: capacities keep changing, and old ones would only fill memory
+@transient_cache
 def _pools(data: bytes) -> tuple[PoolReport, ...]:
     return tuple(_pool(one) for one in decode(data, max_bytes=_POOLS_MAX_BYTES))
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.caches import transient_cache
 from callboard.core.records import NewBatch, NewJob
 from callboard.core.storage.batches import SHARED, join_pieces, options_of, pack_options, shared_of
 from callboard.core.storage.ids import HEAD
@@ -90,7 +90,7 @@ class SingleRow(NamedTuple):
     options: bytes
 
 
-@lru_cache(maxsize=1024)
+@transient_cache
 def single_row(shared: tuple[Any, ...], aging_s: float) -> SingleRow | None:
     """Return the row for `shared_of` a job outside workflows, or None if it needs more than offsets and a wait list."""
     job = NewJob(id="", body=b"", **dict(zip(SHARED, shared, strict=True)))
