@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
+import loads
 import realwork
 from works import HTTP, WORKS
 
@@ -38,6 +39,7 @@ class Contender:
         measures: what is measured.
         nodes: worker processes (node processes) that are started.
         leader_apart: whether another node without slots is started first, and leads.
+        rtt_ms: added to each round trip to the server.
     """
 
     name: str
@@ -50,6 +52,7 @@ class Contender:
     measures: frozenset[str] = ALL
     nodes: int = 1
     leader_apart: bool = False
+    rtt_ms: int = 0
 
     @property
     def repeated(self) -> frozenset[str]:
@@ -124,16 +127,32 @@ def _real(name: str, contender: Contender) -> Contender:
 
 _REAL = (*(_real(f"{pool}-{place}", _ours(place, pool)) for place in ("redis", "sqlite", "postgresql")
            for pool in ("process", "thread")),
-         _real("thread-mariadb", _ours("mariadb", "thread")),
+         *(_real(f"thread-{place}", _ours(place, "thread")) for place in ("mariadb", "mysql")),
          *(_real(f"{name}-{place}", replace(_ours(place, "thread"), title=f"{title}, {place}, thread",
                                             module=f"{name}_peer"))
            for name, title in (("capped", "no admission"), ("admitting", "bare admission")) for place in _STORES[:-1]),
          _real("dbos", _peer("dbos", "DBOS, postgresql", "dbos", "postgresql")),
          _real("celery", _peer("celery", "Celery, redis, prefork", "celery", "redis", "prefork")))
+
+
+def _under_load(name: str, package: str, place: str, title: str) -> tuple[Contender, ...]:
+    """Return the contenders for loads.py: beside the server, across a network, and there with many slots."""
+    near = Contender(f"load-{name}", f"{title}, {place}", f"{package}_loads", package, place, package,
+                     MappingProxyType({"BENCH_REAL": "1"}), loads.MEASURES - {"fleet"})
+    far = replace(near, name=f"remote-{name}", title=f"{near.title}, +{loads.RTT_MS} ms", rtt_ms=loads.RTT_MS)
+    many = {"BENCH_POOL": "asyncio", "BENCH_SLOTS": str(loads.FLEET_SLOTS)}
+    return near, far, replace(far, name=f"fleet-{name}", title=f"{far.title}, asyncio", measures=frozenset({"fleet"}),
+                              variables=MappingProxyType({**near.variables, **many}))
+
+
+_LOADS = tuple(sorted((*_under_load("postgresql", "callboard", "postgresql", "callboard"),
+                       *_under_load("dbos", "dbos", "postgresql", "DBOS"),
+                       *_under_load("mysql", "callboard", "mysql", "callboard"),
+                       *_under_load("redis", "callboard", "redis", "callboard")), key=lambda one: one.rtt_ms))
 _SLOW = {"arq", "saq", "celery-threads", "rq", "rq-simple"}
 """Never the best at anything on Redis: how it syncs makes no difference to the goals."""
 CONTENDERS = (*_BARE, _LIST, *_OURS, _FOUR, _APART, *_REDIS_PEERS, *_OTHER_PEERS, *_FOREIGN_PEERS, *_HUNDRED, *_REAL,
-              *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW))
+              *_LOADS, *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW))
 BY_NAME = {one.name: one for one in CONTENDERS}
 SCRIPTS = ("growth", "leader", "startup", "streams", "backlogs", "keys", "sleepers", "api")
 """The scripts that a run includes beside the contenders."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from contenders import CONTENDERS, NODE, RUBY
+from loads import INBOXES, REPLIES
 from measure import table as markdown_table
 
 if TYPE_CHECKING:
@@ -132,6 +133,13 @@ def _against_plain(name: str, what: str) -> _Against:
     return _Against(name, name, f"real {what}", "real plain")
 
 
+def _count(what: str, load: str, **most: int) -> list[Goal]:
+    return [Goal(f"{what} on PostgreSQL: {unit}", goal, _Own(_LOAD, f"{load} {unit}"), less=True, unit=unit)
+            for unit, goal in most.items()]
+
+
+_LOAD, _REMOTE = "load-postgresql", "remote-postgresql"
+_KEYS = ("key", "tenant", "serial key")
 _POSTGRESQL = "callboard-postgresql-thread"
 _REAL = "real-thread-postgresql"
 GOALS = (
@@ -171,6 +179,20 @@ GOALS = (
     Goal("a push with a key on PostgreSQL against DBOS", 1.5, _Against(_REAL, "real-dbos", "real push keys")),
     *(Goal(f"time of a `{what}` on PostgreSQL, thread, against DBOS", 1, _Against(_REAL, "real-dbos", measure),
            less=True) for what, measure in (("send", "real receive"), ("job.run", "real run"))),
+    *(goal for key in _KEYS for goal in _count(f"a job with a {key}, idle,", f"arrival {key}", trips=8, commits=4)),
+    *(Goal(f"time to start with a {key}, at 2 ms, against a plain job's", 1.5,
+           _Against(_REMOTE, _REMOTE, f"arrival {key} ms", "arrival plain ms"), less=True) for key in _KEYS),
+    *_count("a backlog under a limit of one", "backlog one key", trips=4, commits=2),
+    *_count("a job with one child", "arrival child", commits=6),
+    *(Goal(f"a backlog with {what} on PostgreSQL, process, against plain jobs", 0.5,
+           _Against(_LOAD, _LOAD, f"backlog {what} rate", "backlog plain rate")) for what in ("keys", "tenants")),
+    Goal("steps on PostgreSQL, process, against DBOS", 8, _Against(_LOAD, "load-dbos", "backlog steps rate")),
+    *(Goal(f"200 slots at 2 ms: {what}", goal, _Own("fleet-postgresql", f"fleet {what} busy"), unit="busy")
+      for what, goal in (("steps", 0.85), ("agent", 0.7))),
+    *(Goal(f"messages into one inbox, {load.title}, against DBOS", 1, _Against(_LOAD, "load-dbos", f"{load.name} rate"))
+      for load in INBOXES[:2]),
+    *(Goal(f"time from a post to its reply, {load.title}, against DBOS", 1,
+           _Against(_LOAD, "load-dbos", f"{load.name} ms"), less=True) for load in REPLIES),
 )
 
 

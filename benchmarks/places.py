@@ -69,6 +69,11 @@ class Places:
         ways = {"postgresql": _bytes_postgresql, "mariadb": _bytes_mariadb, "mysql": _bytes_mariadb}
         return ways.get(kind, _bytes_redis)(self._server(kind))
 
+    def commits(self, kind: str) -> int:
+        """Return the transactions that have written so far on PostgreSQL or MySQL, or Redis's writes to its log."""
+        ways = {"postgresql": _commits_postgresql, "mysql": _commits_mysql, "redis": _commits_redis}
+        return ways[kind](self._server(kind))
+
     def _server(self, kind: str) -> Any:
         if kind not in self._servers:
             name, _, easy = kind.partition("-")
@@ -112,6 +117,27 @@ def _bytes_mariadb(server: Any) -> int:
         cursor.execute(f"ANALYZE TABLE {', '.join(f'{DATABASE}.{name}' for name, in cursor.fetchall())}")
         cursor.execute(f"SELECT sum(data_length + index_length) {ours}")
         return int(cursor.fetchone()[0])
+
+
+def _commits_redis(server: Any) -> int:
+    import redis  # noqa: PLC0415 - as above
+
+    with redis.Redis.from_url(server.url) as client:
+        replies = client.info("stats")["total_writes_processed"]
+    return int(re.findall(r"syscw: (\d+)", Path(f"/proc/{server.pid}/io").read_text())[0]) - replies
+
+
+def _commits_postgresql(server: Any) -> int:
+    import psycopg  # noqa: PLC0415 - as above
+
+    with psycopg.connect(server.url) as connection:
+        return int(connection.execute("SELECT pg_snapshot_xmax(pg_current_snapshot())::text").fetchone()[0])
+
+
+def _commits_mysql(server: Any) -> int:
+    with _mariadb(server) as connection, connection.cursor() as cursor:
+        cursor.execute("SELECT @@global.gtid_executed")  # such as UUID:1-17
+        return int(re.findall(r"\d+", cursor.fetchone()[0])[-1])
 
 
 def _fresh_redis(server: Any) -> None:

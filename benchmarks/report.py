@@ -7,6 +7,8 @@ from pathlib import Path
 from textwrap import fill
 from typing import TYPE_CHECKING
 
+import loadreport
+import loads
 import measure
 import plot
 import summary
@@ -54,7 +56,7 @@ _BYTES_HEAD = ["", "bytes of a waiting job"]
 _BYTES_TEXT = """\
 By how much an empty store grows for each no-op job of a bulk push: on Redis the memory without buffers, elsewhere the
 pages of all tables and indexes. In callboard, a job that is pushed alone
-[takes far more](../docs/stores.md#choose-a-store)."""
+[takes far more](#single-jobs-in-redis)."""
 _PARTS_HEAD = ["begun, UTC", "commit", "seed", "load", "command"]
 _PARTS_TEXT = """\
 These results were measured in parts, one after the other on this machine. Where a later part measured a queue again,
@@ -105,7 +107,7 @@ _ABOUT = """\
 | servers | {all_servers} |
 | other queues | {all_versions} |
 
-{tables} All queues run ten jobs at a time.
+{tables} All queues run ten jobs at a time, unless a section says otherwise.
 
 - **Drain**: all jobs are pushed, then the workers start. Jobs per second, from the first start to the last completion.
 - **Idle latency**: {pings} pushes to idle workers, or as many as ten seconds have time for, one at a time, until the
@@ -163,7 +165,7 @@ def page(results: Results) -> str:
               "### CPU for each job", "", *_CPU_TEXT.splitlines(), "", f"![{PLOTS[4][2]}](plots/cpu.svg)", "",
               _table(results, "", _CPU_HEAD, _CPU), "",
               "### HTTP calls", "", *_HTTP_TEXT.splitlines(), "", _table(results, "", _HTTP_HEAD, _HTTP), "",
-              *_real(results), *_scripts(results),
+              *_real(results), *_loads(results), *_scripts(results),
               "## Bytes", "", *_BYTES_TEXT.splitlines(), "", _table(results, "", _BYTES_HEAD, (("bytes", 0),)), "",
               *_own(results), *_recorded(), *_missing(results), *_commands(results), *_parts(results)]
     return "\n".join(parts)
@@ -184,6 +186,18 @@ def _real(results: Results) -> list[str]:
     if results.backlogs:
         parts += ["### Long backlogs", "", *_BACKLOGS_TEXT.splitlines(), "",
                   measure.table(BACKLOGS_HEAD, results.backlogs), ""]
+    return parts
+
+
+def _loads(results: Results) -> list[str]:
+    parts = ["## Production loads", "", loadreport.INTRO, ""]
+    if commits := results.commits_of([one.name for one in CONTENDERS if one.measures & loads.MEASURES]):
+        parts += [f"Measured at commit {', '.join(commits)}.", ""]
+    for title, text, tables in loadreport.SECTIONS:
+        parts += [f"### {title}", "", text, ""]
+        for columns, unit, name, digits in tables:
+            parts += [_table(results, "", [unit, *(load.title for load in columns)],
+                             tuple((f"{load.name} {name}", digits) for load in columns)), ""]
     return parts
 
 
@@ -218,7 +232,7 @@ def _about(results: Results) -> list[str]:
         **fields, drain_s=about["size"]["drain_s"],
         pings=about["size"]["pings"], all_versions=versions, all_servers=servers,
         tables="Everything was measured once." if about["repetitions"] == 1 else
-        f"Tables show the median of {about['repetitions']} repetitions and, in brackets, their range. "
+        f"Tables show the median of up to {about['repetitions']} repetitions and, in brackets, their range. "
         "A figure without a range was measured once.")
     return text.splitlines()
 
@@ -286,7 +300,10 @@ def _commands(results: Results) -> list[str]:
     for one in CONTENDERS:
         if (commands := results.commands.get(one.name)) and one.module not in _ADMISSION_BASELINES:
             title = one.title.replace(f", {one.place}", "").replace(", Redis", "")
-            titles.setdefault("<br>".join(f"`{command}`" for command in commands),
-                              f"{title}: keys, steps and workflows" if one.name.startswith("real-") else title)
+            if one.name.startswith("real-"):
+                title += ": keys, steps and workflows"
+            elif one.measures & loads.MEASURES:
+                title += ": production loads"
+            titles.setdefault("<br>".join(f"`{command}`" for command in commands), title)
     rows = sorted(([title, command] for command, title in titles.items()), key=lambda row: row[0].lower())
     return ["## The workers' commands", "", measure.table(["", "command"], rows), ""] if rows else []

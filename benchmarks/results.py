@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any
 from contenders import SCRIPTS
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
     from pathlib import Path
 
 Values = dict[str, list[float]]
-_ALIKE = ("machine", "size", "repetitions")
+_ALIKE = ("machine", "size")
 _OF_A_PART = ("command", "started", "commit", "seed", "load")
 
 
@@ -74,7 +75,8 @@ class Results:
         self.parts = [*(part for part in left if part["names"]),
                       {**{key: about[key] for key in _OF_A_PART}, "names": names}]
         self.about = {**about, "versions": self.about.get("versions", {}), "servers": self.about.get("servers", {}),
-                      "started": self.parts[0]["started"], "load": self.parts[0]["load"]}
+                      "started": self.parts[0]["started"], "load": self.parts[0]["load"],
+                      "repetitions": max(about["repetitions"], self.about.get("repetitions", 1))}
 
     def add(self, name: str, values: dict[str, float]) -> None:
         """One trial's."""
@@ -90,6 +92,10 @@ class Results:
         """None where nothing was measured."""
         found = self.of(name, measure)
         return statistics.median(found) if found else None
+
+    def commits_of(self, names: Collection[str]) -> list[str]:
+        """Return the commits at which these contenders were measured."""
+        return list(dict.fromkeys(part["commit"] for part in self.parts if set(names) & set(part["names"])))
 
     def save(self, path: Path) -> None:
         """Write it."""

@@ -18,17 +18,20 @@ import subprocess
 import sys
 import tempfile
 import time
+import traceback
 from dataclasses import asdict, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
 import contenders
 import goals
+import loads
 import realwork
 import report
 import startup
 import summary
 import venvs
+from loadtrial import LoadTrial
 from places import Places
 from processes import Failed, version_of
 from results import Results, load
@@ -42,7 +45,7 @@ FULL = Size(drain_s=1.0, single=1_000, pings=100, later=100_000, limit_s=2.0)
 QUICK = Size(drain_s=0.7, single=100, pings=40, later=3_000, limit_s=1.0, end_s=60.0)
 GROWTH = ("--finished", "200000", "--through", "100000")
 QUICK_GROWTH = ("--finished", "5000", "--waiting", "50000", "--through", "2000", "--rounds", "40")
-_MEASURES = contenders.ALL | {HTTP.name, realwork.MEASURE}
+_MEASURES = contenders.ALL | loads.MEASURES | {HTTP.name, realwork.MEASURE}
 
 
 def main() -> None:
@@ -119,7 +122,8 @@ def _trials(options: argparse.Namespace, chosen: list[contenders.Contender], pla
             measures = (one.measures if repetition == 1 else one.repeated) & options.measures
             if one.name in gone or not measures:
                 continue
-            trial = Trial(replace(one, measures=measures), places, options.size, rates.get(one.name, 0.0))
+            kind = LoadTrial if measures & loads.MEASURES else Trial
+            trial = kind(replace(one, measures=measures), places, options.size, rates.get(one.name, 0.0))
             started_s = time.monotonic()
             try:
                 trial.run()
@@ -128,6 +132,9 @@ def _trials(options: argparse.Namespace, chosen: list[contenders.Contender], pla
                 results.failures[one.name] = str(error)
             except Failed as error:
                 results.failures[one.name] = f"repetition {repetition}: {error}"
+            except Exception as error:  # noqa: BLE001 - such as a server's: the other contenders' trials go on
+                traceback.print_exc()
+                results.failures[one.name] = f"repetition {repetition}: {venvs.redacted_reason(repr(error))}"
             rates[one.name] = trial.rate
             results.add(one.name, trial.values)
             results.commands[one.name] = trial.commands or results.commands.get(one.name, [])
@@ -141,11 +148,12 @@ def _trials(options: argparse.Namespace, chosen: list[contenders.Contender], pla
 
 def _summary(one: contenders.Contender, trial: Trial, results: Results) -> str:
     values = trial.values
-    rates = "drain noop", "bulk push", "drain http", "real plain", "real keys"
+    rates = "drain noop", "bulk push", "drain http", "real plain", "real keys", "backlog plain rate"
     parts = [f"{name} {values[name]:,.0f}/s" for name in rates if name in values]
     parts += [f"idle p50 {values['idle p50']:.2f} ms"] if "idle p50" in values else []
     parts += [f"{name} {values[name]:.3f} ms" for name in ("cpu sleep 10 ms",) if name in values]
     parts += [f"{values['bytes']:,.1f} bytes"] if "bytes" in values else []
+    parts += [f"{name} {value:.2f}" for name, value in values.items() if name.endswith(" busy")]
     failure = results.failures.get(one.name)
     return ", ".join([*parts, failure] if failure else parts) or "nothing"
 

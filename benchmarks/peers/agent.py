@@ -2,7 +2,7 @@
 
 A contender's module has `WORKER` (its command line), `push(job, arguments)`, `push_many(job, arguments of each)` and
 `later(numbers, delay_s)`, and may have `setup()`, `enter()` and `leave()`; each may be a coroutine function.
-For real work it has those functions of ../realwork.py that it can offer.
+For real work it has those functions of ../realwork.py and ../loads.py that it can offer.
 """
 
 from __future__ import annotations
@@ -11,22 +11,29 @@ import asyncio
 import importlib
 import inspect
 import json
+import multiprocessing
 import os
 import random
 import sys
 import time
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from evidence import MARKS
+from evidence import MARKS, mark
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from multiprocessing.synchronize import Barrier
 
 PING_S = 20.0
 """The longest time from a push to the job's start."""
 PINGS_S = 10.0
 """After so long no further job is pushed to an idle worker: one that polls needs no hundred of them."""
+MESSAGES_S = 60.0
 POLL_S = 0.001
 PAUSES_S = (0.005, 0.025)
 ASLEEP_S = 0.1
 """For a job to get from its mark into its wait."""
+ARRIVAL_PAUSE_S, IDLE_POLL_S = 0.01, 0.02
 CHUNK = 500
 """After so many the clock is looked at."""
 
@@ -115,17 +122,83 @@ class Agent:
                 break
         return times_ms
 
+    async def prepare(self, name: str) -> None:
+        """Let the contender adapt its settings to the jobs of this function."""
+        await self.call("prepare", name)
+
+    async def until_idle(self) -> None:
+        """Wait until the store has every job's end."""
+        while not self._peer.is_idle():  # noqa: ASYNC110 - no contender announces that
+            await asyncio.sleep(IDLE_POLL_S)
+
+    async def arrivals(self, name: str, first: int, count: int, groups: int) -> list[float]:
+        """Push one job at a time. Return the milliseconds to each start, or for `run` those that its child took."""
+        times_ms = []
+        for at, n in enumerate(range(first, first + 2 * count, 2)):
+            if name == "run":
+                self._peer.run(n)
+            else:
+                mark(n)
+                await self.call(name, [n + 1], f"{name}:{at % groups}")
+            await _marked(n + 1, poll_s=ARRIVAL_PAUSE_S / 2)
+            times_ms.append((MARKS[n + 1] - MARKS[n]) / 1e6)
+            await asyncio.sleep(ARRIVAL_PAUSE_S)
+        return times_ms
+
+    async def messages(self, name: str, first: int, senders: int, each: int) -> float:
+        """Post from several processes to one job. Return the messages a second, until it has taken the last."""
+        job_id = getattr(self._peer, name)(first, senders * (each + 1))
+        await _marked(first)
+        context = multiprocessing.get_context("forkserver")
+        context.set_forkserver_preload([self._peer.__name__])
+        barrier = context.Barrier(senders + 1, timeout=MESSAGES_S)
+        processes = [context.Process(target=_send, args=(self._peer.post, job_id, sender, each, barrier), daemon=True)
+                     for sender in range(senders)]
+        for process in processes:
+            process.start()
+        barrier.wait()
+        await asyncio.sleep(ASLEEP_S)
+        started_ns = time.monotonic_ns()
+        barrier.wait()
+        await _marked(first + 1, MESSAGES_S, IDLE_POLL_S)
+        barrier.wait()
+        for process in processes:
+            process.join()
+        return senders * each * 1e9 / (MARKS[first + 1] - started_ns)
+
+    async def replies(self, count: int, pause_s: float) -> list[float]:
+        """Return the milliseconds from each post to its reply, without those at the job's start and end."""
+        job_id, times_ms = self._peer.push_replier(count + 2), []
+        for at in range(count + 2):
+            await asyncio.sleep(pause_s)
+            started_s = time.perf_counter()
+            self._peer.post(job_id, f"reply {at}")
+            if (reply := self._peer.query(job_id, f"reply {at}")) != at:
+                raise ValueError(f"message {at} got the reply {reply!r}")
+            times_ms.append((time.perf_counter() - started_s) * 1_000)
+        return times_ms[1:-1]
+
     async def setup(self) -> None:
         """Make its tables and the like."""
         await self.call("setup")
 
 
-async def _marked(n: int, limit_s: float = PING_S) -> None:
+def _send(post: Callable[[str, object], None], job_id: str, sender: int, count: int, barrier: Barrier) -> None:
+    """Be a sender. The barriers keep its first post, which connects, and its exit out of the measured time."""
+    post(job_id, [sender, 0])
+    barrier.wait()
+    barrier.wait()
+    for number in range(1, count + 1):
+        post(job_id, [sender, number])
+    barrier.wait()
+
+
+async def _marked(n: int, limit_s: float = PING_S, poll_s: float = POLL_S) -> None:
     end_s = time.monotonic() + limit_s
     while not MARKS[n]:
         if time.monotonic() > end_s:
             raise TimeoutError(f"a job on an idle worker did not run within {limit_s:g} s")
-        await asyncio.sleep(POLL_S)
+        await asyncio.sleep(poll_s)
 
 
 async def main() -> None:

@@ -6,6 +6,7 @@ Its queues are polled every 10 ms: with the default of a second, ten slots would
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import signal
 from functools import cache
@@ -65,27 +66,30 @@ def serve() -> None:
 
 
 @cache
-def _client() -> DBOSClient:
+def client() -> DBOSClient:
+    """Return this process's client."""
+    logging.disable(logging.WARNING)  # else it pays for a warning at each call from the agent's event loop
     return DBOSClient(system_database_url=URL)
 
 
-def _enqueue(name: str, argument: object, **options: str) -> str:
-    return _client().enqueue({"workflow_name": name, "queue_name": "plain", **options}, argument).get_workflow_id()
+def enqueue(name: str, *arguments: object, **options: str) -> str:
+    """Enqueue a workflow, and return its id."""
+    return client().enqueue({"workflow_name": name, "queue_name": "plain", **options}, *arguments).get_workflow_id()
 
 
 def push(name: str, arguments: work.Arguments) -> None:
     """Enqueue a workflow that takes a number."""
-    _enqueue(name, arguments["n"])
+    enqueue(name, arguments["n"])
 
 
 def push_plain(numbers: list[int], _group: str) -> None:
     """Enqueue a workflow without steps."""
-    _enqueue("noop", *numbers)
+    enqueue("noop", *numbers)
 
 
 def push_key(numbers: list[int], group: str) -> None:
     """Enqueue one whose partition lets one run at a time."""
-    _enqueue("noop", *numbers, queue_name="keyed", queue_partition_key=group)
+    enqueue("noop", *numbers, queue_name="keyed", queue_partition_key=group)
 
 
 push_own_key = push_key
@@ -93,19 +97,19 @@ push_own_key = push_key
 
 def push_steps(numbers: list[int], _group: str) -> None:
     """Enqueue one with a step for each number."""
-    _enqueue("steps", numbers)
+    enqueue("steps", numbers)
 
 
 def receive(n: int) -> str:
     """Push a job that waits for `send`, and return its id."""
-    return _enqueue("receives", n)
+    return enqueue("receives", n)
 
 
 def send(job_id: str) -> None:
     """Send what that job waits for."""
-    _client().send(job_id, "go", "go")
+    client().send(job_id, "go", "go")
 
 
 def run(n: int) -> str:
     """Push a job that runs another one, and return its id."""
-    return _enqueue("runs", n)
+    return enqueue("runs", n)

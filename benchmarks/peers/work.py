@@ -5,8 +5,13 @@ from __future__ import annotations
 import asyncio
 import os
 import time
+from collections import Counter
+from typing import TYPE_CHECKING
 
 from evidence import MARKS, begin, mark
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 Arguments = dict[str, int | str]
 """Of one job, by name."""
@@ -14,6 +19,8 @@ SLOTS = os.environ.get("BENCH_SLOTS", "10")
 """The number of jobs that run at a time."""
 REAL = "BENCH_REAL" in os.environ
 """It runs the work of ../realwork.py."""
+CALLS, CALL_S = 5, 0.2
+"""The steps of a job that calls an API, and the duration of each."""
 LENGTH = 10_240
 CALL = b"GET / HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n"
 
@@ -27,6 +34,17 @@ def once(n: int) -> None:
     """Mark a line of a job that runs from its top again after a wait."""
     if not MARKS[n]:
         mark(n)
+
+
+def read(n: int, messages: Iterable[list[int]]) -> None:
+    """Check that each sender's messages are complete and in order. Mark n before, and n + 1 after them."""
+    once(n)
+    expected = Counter[int]()
+    for sender, number in messages:
+        if number != expected[sender]:
+            raise ValueError(f"message {number} of sender {sender} came in place of {expected[sender]}")
+        expected[sender] += 1
+    mark(n + 1)
 
 
 def cpu(n: int, ms: int) -> None:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 import time
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree as ET
@@ -18,7 +20,9 @@ sys.path.append(str(ROOT / "benchmarks"))  # its modules are scripts that lie be
 import answers
 import contenders
 import goals
+import loadreport
 import measure
+import network
 import places
 import plot
 import processes
@@ -35,6 +39,8 @@ from results import Results, load
 PEERS = Path(evidence.__file__).parent
 REAL = {*(f"real {kind}{shape.name}" for shape in realwork.SHAPES for kind in ("", "cpu ", "push ")),
         *(f"real {name}" for name in realwork.WAITS)}
+LOADS = {f"{load.name} {name}" for _, _, tables in loadreport.SECTIONS for columns, _, name, _ in tables
+         for load in columns}
 
 
 def test_evidence_of_several_processes_is_in_one_file(tmp_path):
@@ -126,7 +132,7 @@ def test_more_is_better_unless_a_goal_says_less(reached, word):
 
 def test_each_goal_speaks_of_contenders_that_exist():
     every = {"drain noop": 1.0, "bulk push": 1.0, "single push": 1.0, "idle p50": 1.0, "idle p99": 1.0, "rss": 1.0,
-             "bytes": 1.0, "cpu sleep 10 ms": 1.0, **dict.fromkeys(REAL, 1.0)}
+             "bytes": 1.0, "cpu sleep 10 ms": 1.0, **dict.fromkeys(REAL | LOADS, 1.0)}
     results = Results()
     for one in contenders.CONTENDERS:
         results.add(one.name, every)
@@ -157,12 +163,34 @@ def test_parts_add_up_to_one_page_and_a_later_one_replaces_an_earlier_one():
     assert "it ended" not in page
 
 
-@pytest.mark.parametrize("other", [{"machine": "another"}, {"repetitions": 5}, {"size": {"drain_s": 2.0, "pings": 3}}])
+@pytest.mark.parametrize("other", [{"machine": "another"}, {"size": {"drain_s": 2.0, "pings": 3}}])
 def test_a_part_that_can_not_be_compared_is_refused(other):
     results = Results()
     results.begin(about("one"), ["rq"])
     with pytest.raises(SystemExit, match=f"have {next(iter(other))}"):
         results.begin(about("two", **other), ["arq"])
+
+
+def test_part_with_fewer_repetitions_joins_and_loads_name_their_commit():
+    results = Results()
+    results.begin(about("one"), ["rq"])
+    results.begin(about("two", repetitions=1), ["remote-dbos"])
+    results.add("remote-dbos", {"arrival key commits": 3.0})
+    page = report.page(results)
+    assert "up to 2 repetitions" in page
+    assert "Measured at commit at-two." in page
+    assert "| DBOS, postgresql, +2 ms | - | 3.00 |" in page
+
+
+def test_latency_delays_a_round_trip():
+    with (socket.create_server((network.HOST, 0)) as server,
+          closing(network.Latency(server.getsockname()[1], 20)) as latency,
+          socket.create_connection((network.HOST, latency.port)) as client, server.accept()[0] as accepted):
+        started_s = time.monotonic()
+        client.sendall(b"a")
+        accepted.sendall(accepted.recv(1))
+        assert client.recv(1) == b"a"
+        assert time.monotonic() - started_s > 0.015
 
 
 def test_the_places_and_the_scripts_are_all_of_a_run():
