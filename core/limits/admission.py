@@ -90,7 +90,11 @@ class Admission:
 
     def wants(self, now_ms: int, slots: Mapping[str, int]) -> list[tuple[str, int]]:
         """Return the wait lists to read, with job counts. `slots` is the cluster's total by queue, 0 if paused."""
-        self._slots, self.prefetch.unplanned = slots, []
+        if slots != self._slots:
+            self._slots = dict(slots)
+            for row in [row for row in self.waiting.blockers.values() if not self._serves(about_of(row.about).queue)]:
+                self.waiting.unblock(row.id)
+        self.prefetch.unplanned = []
         served = [(wait_list, BATCH) for wait_list in self.waiting.inactive if self._serves(wait_list[len(RESTS):])]
         wanted = dict(self._key_turns(now_ms))
         # out of turn: the next jobs may be blocked by this reservation
@@ -140,7 +144,8 @@ class Admission:
 
     def next_ms(self, now_ms: int) -> int | None:
         """Return the time at which a round is due even without changes, or None."""
-        spent = self.capacity.refills_ms(self.waiting.open, now_ms)
+        spent = [self.capacity.refill_ms(key, None if self._claims.any_of(key) else self.waiting.next_cost(key), now_ms)
+                 for key in self.waiting.open]
         stopped = [stop.until_ms or 0 for stop in self.capacity.stops.all] if self.waiting.of_key else []
         checks = [window.check_ms or 0 for window in self._windows.values()]
         instants = [instant for instant in (*spent, *stopped, *checks) if instant > now_ms]
@@ -200,7 +205,7 @@ class Admission:
     def ended_waiting(self, job_id: str) -> None:
         """Record the end of a job that held no keys."""
         self._claims.drop(job_id)
-        self.waiting.ended()
+        self.waiting.ended(job_id)
 
     def pass_turn(self, job_id: str) -> AdmissionStep | None:
         """Return the step that drops the ticket of a job which has ended while it was not admitted, if it has one."""
@@ -328,16 +333,32 @@ class Admission:
 
     def _try_keys(self, row: LimitedRow, about: KeySpec, position: int, now_ms: int) -> AdmissionStep:
         """Admit a job if all its keys have room, or put it into the wait list of one that has none."""
-        lacks = [key for key in about.keys if self.capacity.room(key, now_ms) <= self._claims.kept(key, position)]
-        if key_of_list(row.line) in lacks:
-            follows = key_to_hand_over(row.about) is not None and self.prefetch.room(lacks[0], now_ms) > 0
+        lacks = [key for key in about.keys
+                 if not self.capacity.fits(key, about.cost(key), now_ms, self._claims.kept(key, position))
+                 or (self.waiting.has_costs(key, about.cost(key)) and self._is_out_of_turn(row, key, position))]
+        if (own := key_of_list(row.line)) is not None and own in lacks:
+            self.waiting.block(own, row)
+            follows = (key_to_hand_over(row.about) is not None and not self.waiting.has_costs(own)
+                       and self.prefetch.room(own, now_ms) > 0)
             return (self._admit_job(row, about, PREFETCHED, now_ms) if follows
                     else AdmissionStep(row, row.line, row.place))
         if lacks:
             wait_list = wait_list_of(about, lacks[0])
-            self._claim(row, about, wait_list, [key for key in lacks if self.capacity.rate_room(key, now_ms) <= 0])
+            self._claim(row, about, wait_list,
+                        [key for key in lacks if not self.capacity.fits_rate(key, about.cost(key), now_ms)])
             return self.waiting.move(row, wait_list, position)
         return self._admit_job(row, about, PENDING if any(map(self.capacity.has_rate, about.keys)) else FREE, now_ms)
+
+    def _is_out_of_turn(self, row: LimitedRow, key: str, position: int) -> bool:
+        """Return whether a job would pass others under a key with costs, which can have both room and waiting jobs."""
+        about, is_listed = about_of(row.about), key == key_of_list(row.line)
+        if not is_listed and not self._may_claim(row, about):
+            return True
+        if (blocker := self.waiting.blockers.get(key)) is None:
+            return is_listed and not self._claims.any_of(key) and self.waiting.key_shares[key].has_overspent(row.line)
+        if self._claims.kept(key, blocker.place) and not self._claims.kept(key, position):
+            return False  # the blocker waits for a reservation's job, which may be this one or behind it
+        return row.line != blocker.line and (wait_list_of(about, key) != blocker.line or position > blocker.place)
 
     def _admit_job(self, row: LimitedRow, about: KeySpec, flags: int, now_ms: int) -> AdmissionStep:
         self.prefetch.admitted(row, about.queue, flags, now_ms)
@@ -354,14 +375,17 @@ class Admission:
     def _claim(self, row: LimitedRow, about: KeySpec, wait_list: str, timed: Collection[str]) -> None:
         """Reserve the keys of a job that had its turn at one key but must now wait for another.
 
-        A turn at its first key, where every job begins, does not count. While it waits for a time (the `timed` keys),
-        only those and its other rate-limited keys are reserved. Reserving more would delay others needlessly.
+        While it waits for a time (the `timed` keys), only those and its other rate-limited keys are reserved. Reserving
+        more would delay others needlessly.
         """
-        key = key_of_list(row.line)
-        if row.id in self._claims or (key is not None and key != about.keys[0]):
+        if self._may_claim(row, about):
             keys = [one for one in about.keys if not timed or one in timed or self.capacity.limit(one).rate]
             self._claims.drop(row.id)
-            self._claims.make(row.id, keys, row.place, wait_list)
+            self._claims.make(row.id, {key: about.cost(key) for key in keys}, row.place, wait_list)
+
+    def _may_claim(self, row: LimitedRow, about: KeySpec) -> bool:
+        """Return whether a job has had a turn at a key other than its first, where every job begins."""
+        return row.id in self._claims or key_of_list(row.line) not in {None, about.keys[0]}
 
     def _serves(self, queue: str) -> bool:
         """Return whether a queue is active. Until some node reports slots, all queues count as active."""
@@ -378,9 +402,15 @@ class Admission:
                 for served in filter(self.waiting.open.__contains__, keys[:at]):
                     self.waiting.open[served] = self.waiting.open.pop(served)
                 return
-            wait_lists = self.waiting.of_key[key]
-            room = max(0, self.capacity.room(key, now_ms)) + self.prefetch.room(key, now_ms)
-            if room > 0 and len(wait_lists) > 1:
+            wait_lists, has_costs = self.waiting.of_key[key], self.waiting.has_costs(key)
+            room = max(0, self.capacity.room(key, now_ms)) + (0 if has_costs else self.prefetch.room(key, now_ms))
+            if (cost := self.waiting.next_cost(key)) > 1:
+                if self.capacity.fits(key, cost, now_ms):
+                    jobs += 1
+                    yield self.waiting.blockers[key].line, 1
+                elif self.capacity.fits_rate(key, cost, now_ms) and not self._claims.any_of(key):
+                    del self.waiting.open[key]
+            elif room > 0 and (len(wait_lists) > 1 or has_costs):
                 turns = self.waiting.key_shares[key].turns(self.waiting.lengths, room)
                 jobs += turns.total()
                 yield from turns.items()
@@ -426,7 +456,7 @@ class Admission:
             self.prefetch.add(job_id, about.keys[0])
             return
         for key in about.keys:
-            self.capacity.hold(key, job_id, flags)
+            self.capacity.hold(key, job_id, flags, about.cost(key))
 
     def _take_back(self, row: LimitedRow, now_ms: int) -> None:
         """Release a ready job's keys. It counts as started only if a node took its permit."""

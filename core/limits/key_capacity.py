@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
+from callboard.core.limits.key_spec import COST_MAX
 from callboard.core.limits.loaded_keys import LoadedKeys
 from callboard.core.limits.permits import PENDING
 from callboard.core.limits.stops import Stops
@@ -13,21 +15,23 @@ from callboard.core.limits.wait_lists import about_of
 from callboard.core.records import AdmissionView, KeyLimit, KeyRow, LimitedRow
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 SLICES: Final = 100
 _MAX_BYTES: Final = 8_192
 BATCH: Final = 200
 """Maximum jobs read from one wait list at a time."""
+_UNLIMITED: Final = 2 * COST_MAX
 _ONE: Final = KeyLimit(running=1)
 
 
-# Capacity reserved for jobs with several keys, which jobs that need only one would otherwise starve. A key reserves one
-# unit, for the oldest job that asks. A reservation blocks only younger jobs, so the oldest job is never blocked and
+# Capacity reserved for jobs with several keys, which jobs that need only one would otherwise starve. A key reserves the
+# cost of the oldest job that asks. A reservation blocks only younger jobs, so the oldest job is never blocked and
 # there is no deadlock.
 class _Reservation(NamedTuple):
     job_id: str
     position: int
+    cost: int
 
 
 class Reservations:
@@ -50,16 +54,16 @@ class Reservations:
     def kept(self, key: str, position: int) -> int:
         """Return how much of a key's capacity is withheld from a job at this position."""
         claim = self._by_key.get(key)
-        return int(claim is not None and claim.position < position)
+        return claim.cost if claim is not None and claim.position < position else 0
 
-    def make(self, job_id: str, keys: Iterable[str], position: int, wait_list: str) -> None:
+    def make(self, job_id: str, costs: Mapping[str, int], position: int, wait_list: str) -> None:
         """Reserve keys for a job in the wait list `wait_list`, except those reserved for an older job."""
-        for key in keys:
+        for key, cost in costs.items():
             before = self._by_key.get(key)
             if before is None or position < before.position:
                 if before is not None:
                     self._lose(before.job_id, key)
-                self._by_key[key] = _Reservation(job_id, position)
+                self._by_key[key] = _Reservation(job_id, position, cost)
                 self._keys.setdefault(job_id, set()).add(key)
         if job_id in self._keys:
             self._wait_lists[job_id] = wait_list
@@ -92,13 +96,13 @@ class RateWindow:
     """
 
     def __init__(self, until_ms: int = 0, slices: dict[int, int] | None = None, length_ms: int = 0) -> None:
-        """Initialise from start counts in `slices`, which last `length_ms` each and are numbered from 1970."""
+        """Initialise from the starts' costs in `slices`, which last `length_ms` each and are numbered from 1970."""
         self.until_ms = until_ms
         self._slices = slices or {}
         self._length_ms = length_ms
 
     def room(self, limit: KeyLimit | None, now_ms: int) -> int | None:
-        """Return how many jobs may start now; None if unlimited."""
+        """Return the total cost that may start now; None if unlimited."""
         if now_ms < self.until_ms:
             return 0
         if limit is None or limit.rate is None:
@@ -106,18 +110,21 @@ class RateWindow:
         self._clean(limit, now_ms)
         return max(0, limit.rate - sum(self._slices.values()))
 
-    def spend(self, limit: KeyLimit | None, now_ms: int) -> None:
+    def spend(self, limit: KeyLimit | None, now_ms: int, cost: int = 1) -> None:
         """Count one start."""
         if limit is not None and limit.rate is not None:
             self._clean(limit, now_ms)
             number = now_ms // self._length_ms
-            self._slices[number] = self._slices.get(number, 0) + 1
+            self._slices[number] = self._slices.get(number, 0) + cost
 
-    def next_ms(self, now_ms: int) -> int:
-        """Return the earliest time at which capacity may return."""
+    def next_ms(self, now_ms: int, spent_max: int = COST_MAX) -> int:
+        """Return the earliest time at which capacity returns, and at most `spent_max` still counts."""
         if now_ms < self.until_ms or not self._slices:
             return max(self.until_ms, now_ms)
-        return (min(self._slices) + SLICES + 1) * self._length_ms
+        numbers = sorted(self._slices, reverse=True)
+        totals = accumulate(self._slices[number] for number in numbers)
+        last = next((number for number, total in zip(numbers, totals, strict=True) if total > spent_max), numbers[-1])
+        return (last + SLICES + 1) * self._length_ms
 
     def ends_ms(self, limit: KeyLimit = _ONE) -> int:
         """Return the time from which the window limits nothing. The period of `limit` may have changed since."""
@@ -170,8 +177,34 @@ def limit_of(keys: Mapping[str, KeyRow], key: str) -> KeyLimit:
     return _ONE if best is None or best.limit is None else best.limit
 
 
+def needed(cost: int, limit: int | None) -> int:
+    """Return the free capacity that a job needs. One that costs more than the limit needs all of it."""
+    return min(cost, limit or 1)
+
+
+class _CostTotals:
+    """Jobs by key, and the sum of their costs."""
+
+    def __init__(self) -> None:
+        self.jobs: dict[str, dict[str, int]] = {}
+        self.totals: dict[str, int] = {}
+
+    def add(self, key: str, job_id: str, cost: int) -> None:
+        jobs = self.jobs.setdefault(key, {})
+        self.totals[key] = self.totals.get(key, 0) + cost - jobs.get(job_id, 0)
+        jobs[job_id] = cost
+
+    def pop(self, key: str, job_id: str) -> int:
+        """Remove a job and return its cost; 0 if it was not there."""
+        if cost := self.jobs.get(key, {}).pop(job_id, 0):
+            self.totals[key] -= cost
+            if not self.totals[key]:
+                del self.jobs[key], self.totals[key]
+        return cost
+
+
 class KeyCapacity:
-    """One leader's account of how many more jobs may start under each key."""
+    """One leader's account of each key's free capacity, in units of cost. A job costs 1 unless it says otherwise."""
 
     def __init__(self, view: AdmissionView) -> None:
         """Load the stored limits, rate windows and stops. No key has holders yet."""
@@ -183,8 +216,9 @@ class KeyCapacity:
         self._spent = {row.key: RateWindow.unpack(row.spent) for row in view.keys if row.spent}
         self.stops = Stops(view.keys)
         self._changed: set[str] = set()
-        self.held: dict[str, set[str]] = {}
-        self._pending: dict[str, set[str]] = {}  # by key: jobs admitted under a rate, with start unconfirmed
+        self._holders = _CostTotals()
+        self.held: Mapping[str, Collection[str]] = self._holders.jobs
+        self._pending = _CostTotals()  # jobs admitted under a rate, with start unconfirmed
 
     @property
     def has_windows(self) -> bool:
@@ -220,38 +254,51 @@ class KeyCapacity:
         return self._limits.get(key) or limit_of(self._prefixes, key)
 
     def room(self, key: str, now_ms: int) -> int:
-        """Return how many more jobs may start under a key."""
+        """Return a key's free capacity."""
         limit, room = self.limit(key), self.rate_room(key, now_ms)
-        return room if limit.running is None else min(room, limit.running - len(self.held.get(key, ())))
+        return room if limit.running is None else min(room, limit.running - self._holders.totals.get(key, 0))
+
+    def fits(self, key: str, cost: int, now_ms: int, reserved: int = 0) -> bool:
+        """Return whether a job of this cost may start under a key, and leave `reserved` for another."""
+        if cost == 1:
+            return self.room(key, now_ms) > reserved
+        running = self.limit(key).running
+        return self.fits_rate(key, cost, now_ms, reserved) and (
+            running is None or running - self._holders.totals.get(key, 0) >= needed(cost, running) + reserved)
+
+    def fits_rate(self, key: str, cost: int, now_ms: int, reserved: int = 0) -> bool:
+        """Return `fits` without regard to the concurrency limit."""
+        return self.rate_room(key, now_ms) >= needed(cost, self.limit(key).rate) + reserved
 
     def has_rate(self, key: str) -> bool:
         """Return whether a key has a rate limit."""
         return self.limit(key).rate is not None
 
     def rate_room(self, key: str, now_ms: int) -> int:
-        """Return how many more starts a key's rate limit, throttling and stops allow."""
+        """Return the capacity that a key's rate limit, throttling and stops allow."""
         if self.stops.all and self.stops.of(key, now_ms):
             return 0
         limit, spent = self.limit(key), self._spent.get(key)
         room = limit.rate if spent is None else spent.room(limit, now_ms)
-        return BATCH if room is None else room - len(self._pending.get(key, ()))
+        return _UNLIMITED if room is None else room - self._pending.totals.get(key, 0)
 
-    def refills_ms(self, keys: Iterable[str], now_ms: int) -> list[int]:
-        """Return the times at which the used-up rates among these keys allow another start."""
-        return [self._spent[key].next_ms(now_ms) for key in keys
-                if key in self._spent and self.rate_room(key, now_ms) <= 1]  # the last start may be reserved
+    def refill_ms(self, key: str, cost: int | None, now_ms: int) -> int:
+        """Return when a key's rate will allow a cost or, for None, more than now; 0 if time changes nothing."""
+        if key not in self._spent or self.fits_rate(key, cost or COST_MAX, now_ms):
+            return 0
+        rate = self.limit(key).rate or 0
+        return self._spent[key].next_ms(now_ms, COST_MAX if cost is None else rate - needed(cost, rate))
 
-    def hold(self, key: str, job_id: str, flags: int) -> None:
+    def hold(self, key: str, job_id: str, flags: int, cost: int = 1) -> None:
         """Count a job as a holder of a key. `flags` are those of its start permit."""
-        self.held.setdefault(key, set()).add(job_id)
+        self._holders.add(key, job_id, cost)
         if flags & PENDING:
-            self._pending.setdefault(key, set()).add(job_id)
+            self._pending.add(key, job_id, cost)
 
     def release(self, key: str, job_id: str) -> None:
         """Free a job's share of a key."""
-        discard(self.held, key, job_id)
-        if self._pending:
-            discard(self._pending, key, job_id)
+        self._holders.pop(key, job_id)
+        self._pending.pop(key, job_id)
 
     def throttle(self, keys: Iterable[str], until_ms: int) -> None:
         """Allow no start under these keys until `until_ms`."""
@@ -264,8 +311,8 @@ class KeyCapacity:
         """Count a job's pending start against its rate limits, as of now."""
         for key in about_of(row.about).keys if row.place & PENDING else ():
             limit = self.limit(key)
-            if discard(self._pending, key, row.id) and limit.rate is not None:
-                self._spent.setdefault(key, RateWindow()).spend(limit, now_ms)
+            if (cost := self._pending.pop(key, row.id)) and limit.rate is not None:
+                self._spent.setdefault(key, RateWindow()).spend(limit, now_ms, cost)
                 self._changed.add(key)
 
     def spent(self) -> dict[str, bytes]:

@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
-from callboard.core.checks import text
+from callboard.core.checks import text, whole
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, InvalidArgument
 from callboard.core.text.printable import quoted
@@ -18,6 +18,7 @@ KEYS_MAX: Final = 10
 """Maximum keys per job."""
 KEY_MAX: Final = 100
 """Maximum length of a key or tenant name, in characters."""
+COST_MAX: Final = 1_000_000_000
 WEIGHT_MAX: Final = 1_000.0
 _ABOUT_MAX_BYTES: Final = 8_192
 HOW_TO_LIMIT: Final = ('give the job a key, limit="api", and set its rate or concurrency with `callboard limit --key '
@@ -62,6 +63,7 @@ class KeySpec(NamedTuple):
             don't set this.
         serial: Its serial key, or empty.
         follows: Its predecessor's id; set only in the entry of an admitted follower.
+        costs: Its cost under each key where that is not 1, as sorted pairs.
     """
 
     queue: str
@@ -71,6 +73,11 @@ class KeySpec(NamedTuple):
     may_wait: bool = False
     serial: str = ""
     follows: str = ""
+    costs: tuple[tuple[str, int], ...] = ()
+
+    def cost(self, key: str) -> int:
+        """Return how much of a key's rate and concurrency the job uses."""
+        return dict(self.costs).get(key, 1) if self.costs else 1
 
 
 def keys_of(value: object) -> tuple[str, ...] | None:
@@ -100,7 +107,11 @@ def tenant_of(value: object) -> Tenant:
 def pack_about(about: KeySpec) -> bytes:
     """Encode a key spec."""
     tenant = about.tenant and [about.tenant.name, float(about.tenant.weight)]
-    more = [about.may_wait, about.serial, about.follows] if about.serial else [True] if about.may_wait else []
+    more: list[object] = [True] if about.may_wait else []
+    if about.costs:  # version 1.0 ignores the last field, but refuses an empty serial key
+        more = [False, about.serial or None, about.follows, [about.cost(key) for key in about.keys]]
+    elif about.serial:
+        more = [about.may_wait, about.serial, about.follows]
     return encode([about.queue, list(about.keys), tenant, about.priority, *more], max_bytes=_ABOUT_MAX_BYTES,
                   what="limits")
 
@@ -112,10 +123,10 @@ def unpack_about(data: bytes) -> KeySpec:
         match found:
             case [str(queue), list(keys), tenant, int(priority), *more]:
                 return KeySpec(queue, keys_of(keys) or (), None if tenant is None else tenant_of(tenant), priority,
-                               bool(more) and more[0] is True, *_serial_in(more))
+                               bool(more) and more[0] is True, *_serial_in(more), _costs_in(keys, more))
             case _:
                 pass
-    except (InvalidArgument, TypeError) as error:
+    except (InvalidArgument, TypeError, ValueError) as error:
         raise CodecError(f"a job's limit keys and tenant can't be read: {error}", cause=error) from error
     raise CodecError("a job's limit keys and tenant can't be read")
 
@@ -126,3 +137,12 @@ def _serial_in(more: Sequence[object]) -> tuple[str, str]:
             return text(serial, "serial", KEY_MAX), follows
         case _:
             return "", ""
+
+
+def _costs_in(keys: Sequence[str], more: Sequence[Any]) -> tuple[tuple[str, int], ...]:
+    match more:
+        case [_, _, _, costs, *_]:
+            return tuple(sorted((key, cost) for key, cost in zip(keys, costs, strict=True)
+                                if whole(cost, "a cost", 1, COST_MAX) > 1))
+        case _:
+            return ()

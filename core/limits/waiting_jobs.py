@@ -7,7 +7,16 @@ from collections import Counter
 from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.wait_lists import KEY, RESTS, TENANT, about_of, key_of_list, queue_of_list, serial_of_list
+from callboard.core.limits.wait_lists import (
+    KEY,
+    RESTS,
+    TENANT,
+    about_of,
+    key_of_list,
+    queue_of_list,
+    serial_of_list,
+    wait_list_of,
+)
 from callboard.core.records import AdmissionStep, AdmissionView, LimitedRow
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
@@ -20,6 +29,8 @@ if TYPE_CHECKING:
 
 FIRST_TURNS: Final = 20
 """Maximum turns at once for a wait list whose weight is still unknown, and may be small."""
+TURNS_MAX: Final = 1_000
+"""Maximum turns planned at once."""
 EMPTY_MAX: Final = 1_000
 """Empty wait lists whose last turn is remembered. A forgotten one begins as a new one does, at most a turn early."""
 
@@ -35,6 +46,9 @@ class FairShares:
         self._now = 0.0  # virtual time: the usage of the list served last
         self._order: list[tuple[float, str]] = []  # non-empty lists, sorted by usage
         self._empty: dict[str, None] = {}  # the others, oldest first
+        self.costs: dict[str, int] = {}
+        """The latest cost seen in each list, as an estimate of its next. Empty until a job costs more than 1."""
+        self._horizon = 0.0  # the virtual time of the last planned turn
 
     @property
     def waiting(self) -> bool:
@@ -57,6 +71,7 @@ class FairShares:
             del self._empty[oldest]
             self._had.pop(oldest, None)
             self._weights.pop(oldest, None)
+            self.costs.pop(oldest, None)
 
     def _unlist(self, wait_list: str) -> bool:
         """Take a wait list out of the order, and return whether it was active."""
@@ -67,26 +82,43 @@ class FairShares:
             del self._order[at]
         return found
 
-    def had_turn(self, wait_list: str, weight: float) -> None:
+    def is_next(self, wait_list: str) -> bool:
+        """Return whether no active wait list was served less."""
+        return self._had.get(wait_list, 0.0) <= self._order[0][0]
+
+    def has_overspent(self, wait_list: str) -> bool:
+        """Return whether a list's jobs cost more than `turns` expected, so that others come first now."""
+        return bool(self.costs) and self._had.get(wait_list, 0.0) > self._horizon and not self.is_next(wait_list)
+
+    def record_cost(self, wait_list: str, cost: int) -> None:
+        """Record the cost of one of a list's jobs."""
+        if cost > 1 or self.costs:
+            self.costs[wait_list] = cost
+
+    def had_turn(self, wait_list: str, weight: float, cost: int = 1) -> None:
         """Charge a wait list for one turn."""
+        self.record_cost(wait_list, cost)
         had, waits = self._had.get(wait_list, 0.0), self._unlist(wait_list)
         self._now = max(self._now, had)
-        self._had[wait_list], self._weights[wait_list] = had + 1 / weight, weight
+        self._had[wait_list], self._weights[wait_list] = had + cost / weight, weight
         if waits:
             insort(self._order, (self._had[wait_list], wait_list))
         else:
             self.ends(wait_list)
 
     def turns(self, lengths: Mapping[str, int], room: int) -> Counter[str]:
-        """Return how many of the next `room` turns each active wait list gets."""
-        waiting = self._order[: max(0, room)]  # sorted, and so a heap
+        """Return how many turns each active wait list gets from the next `room` units of cost."""
+        waiting = self._order[: max(0, min(room, TURNS_MAX))]  # sorted, and so a heap
         found: Counter[str] = Counter()
-        while room > 0 and waiting:
-            had, wait_list = heappop(waiting)
+        for _ in range(TURNS_MAX):
+            if room <= 0 or not waiting:
+                break
+            self._horizon, wait_list = heappop(waiting)
+            cost = self.costs.get(wait_list, 1)
             found[wait_list] += 1
-            room -= 1
+            room -= cost
             if found[wait_list] < lengths[wait_list] and (wait_list in self._weights or found[wait_list] < FIRST_TURNS):
-                heappush(waiting, (had + 1 / self._weights.get(wait_list, 1.0), wait_list))
+                heappush(waiting, (self._horizon + cost / self._weights.get(wait_list, 1.0), wait_list))
         return found
 
 
@@ -103,6 +135,9 @@ class WaitingJobs:
         self.inactive: dict[str, None] = {}  # the wait lists of inactive queues
         self.queue_shares: dict[str, FairShares] = {}
         self.key_shares: dict[str, FairShares] = {}
+        self.blockers: dict[str, LimitedRow] = {}
+        """By key, the job whose turn it is, but whose cost does not fit yet. Cheaper jobs must not pass it."""
+        self._blocked_keys: dict[str, str] = {}  # by job
         self.later_ms: int | None = None
         self.overcounts = True
         """True if wait lists may be shorter than `lengths` says: see `join` and `seen`."""
@@ -128,8 +163,41 @@ class WaitingJobs:
         elif found < asked and wait_list in self.lengths:
             self.lengths[wait_list] = found
 
-    def ended(self) -> None:
+    def block(self, key: str, row: LimitedRow) -> None:
+        """Keep a key for the first job of one of its lists, if that costs more than 1 and it is the list's turn."""
+        cost, shares = about_of(row.about).cost(key), self.key_shares.get(key)
+        had_turn = self._unblock_list(row.line)
+        if cost > 1 and shares is not None:
+            shares.record_cost(row.line, cost)
+            if had_turn or (key not in self.blockers and shares.is_next(row.line)):
+                self.unblock(row.id)
+                self.blockers[key], self._blocked_keys[row.id] = row, key
+
+    def unblock(self, job_id: str) -> None:
+        """Reopen the key that is kept for a job, if any."""
+        if (key := self._blocked_keys.pop(job_id, None)) is not None:
+            del self.blockers[key]
+            self.open[key] = None
+
+    def _unblock_list(self, wait_list: str, position: int = 0) -> bool:
+        """Reopen a key that is kept for a job of this list at or behind `position`, and return whether one was."""
+        blocker = self.blockers.get(key_of_list(wait_list) or "") if self.blockers else None
+        if blocker is None or blocker.line != wait_list or blocker.place < position:
+            return False
+        self.unblock(blocker.id)
+        return True
+
+    def next_cost(self, key: str) -> int:
+        """Return the cost that must fit before anything starts under a key."""
+        return about_of(self.blockers[key].about).cost(key) if key in self.blockers else 1
+
+    def has_costs(self, key: str, cost: int = 1) -> bool:
+        """Return whether jobs wait for a key, and this cost or one seen there is above 1."""
+        return key in self.key_shares and (cost > 1 or bool(self.key_shares[key].costs))
+
+    def ended(self, job_id: str) -> None:
         """Record that a job of an unknown wait list has ended."""
+        self.unblock(job_id)
         self.overcounts = True
         self._ended += 1
 
@@ -150,6 +218,8 @@ class WaitingJobs:
         """Return the step that moves a job to a wait list, and count it there."""
         self.remove(row)
         self.add(wait_list, position, 1)
+        if (key := key_of_list(wait_list)) is not None:
+            self.key_shares[key].record_cost(wait_list, about_of(row.about).cost(key))
         return AdmissionStep(row, wait_list, position)
 
     def add(self, wait_list: str, position: int, jobs: int) -> None:
@@ -162,6 +232,8 @@ class WaitingJobs:
             self._serial.joined(key)
         elif wait_list not in self.lengths:
             self._begin(wait_list)
+        else:
+            self._unblock_list(wait_list, position + 1)
         self.lengths[wait_list] += jobs
 
     def _begin(self, wait_list: str) -> None:
@@ -185,6 +257,7 @@ class WaitingJobs:
         elif (key := serial_of_list(wait_list)) is not None:
             self._serial.emptied(key)
         elif (key := key_of_list(wait_list)) is not None:
+            self._unblock_list(wait_list)
             self.of_key[key].remove(wait_list)
             self.key_shares[key].ends(wait_list)
             if not self.of_key[key]:
@@ -193,12 +266,17 @@ class WaitingJobs:
                 self._prefetch.want(key, 0)
 
     def remove(self, row: LimitedRow, *, admitted: bool = False) -> None:
-        """Count a job out of its wait list, and charge its tenant a turn (in a key's list, only if admitted)."""
-        wait_list, key = row.line, key_of_list(row.line)
-        if wait_list.startswith(TENANT) or (admitted and key in self.key_shares):
-            shares = self.queue_shares[queue_of_list(wait_list)] if key is None else self.key_shares[key]
-            tenant = about_of(row.about).tenant
-            shares.had_turn(wait_list, 1.0 if tenant is None or wait_list.startswith(KEY) else tenant.weight)
+        """Count a job out of its wait list, and charge its tenant: a turn in the queue or, if admitted, its costs."""
+        wait_list, about = row.line, about_of(row.about)
+        weight = 1.0 if about.tenant is None or wait_list.startswith(KEY) else about.tenant.weight
+        if wait_list.startswith(TENANT):
+            self.queue_shares[queue_of_list(wait_list)].had_turn(wait_list, weight)
+        for key in about.keys if admitted else ():
+            if key in self.key_shares and key == key_of_list(wait_list):
+                self.key_shares[key].had_turn(wait_list, weight, about.cost(key))
+            elif self.has_costs(key):
+                self.key_shares[key].had_turn(wait_list_of(about, key), weight, about.cost(key))
+        self._unblock_list(wait_list)
         if self.lengths[wait_list] <= 1:
             self._drop(wait_list)
         else:

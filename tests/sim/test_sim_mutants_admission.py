@@ -68,11 +68,21 @@ def rule_9_who_comes_again_starts_without_leave(patch):
     patch(start_permits, "start_of", lambda *_, **__: Start.NOW)
 
 
+def a_holder_costs_one(patch):
+    hold = KeyCapacity.hold
+    patch(KeyCapacity, "hold", lambda self, key, job_id, flags, _cost=1: hold(self, key, job_id, flags))
+
+
+def a_start_costs_one(patch):
+    spend = RateWindow.spend
+    patch(RateWindow, "spend", lambda self, limit, now_ms, _cost: spend(self, limit, now_ms))
+
+
 MUTANTS = (
     rule_1_what_has_ended_holds_its_key, rule_2_a_key_is_free_though_its_job_may_begin_again_at_any_time,
     rule_3_one_key_with_room_is_enough, rule_6_the_leader_never_polls, what_waits_for_a_key_holds_up_others,
     tenants_come_in_the_order_of_their_names, a_rate_counts_nothing, rule_8_a_rate_counts_at_admission,
-    rule_9_who_comes_again_starts_without_leave,
+    rule_9_who_comes_again_starts_without_leave, a_holder_costs_one, a_start_costs_one,
 )
 
 

@@ -16,7 +16,7 @@ from callboard.core.storage.ids import is_member
 from . import limited_jobs
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterator, Mapping
 
     from callboard.backends.store.memory import MemoryStore
     from callboard.core.limits.key_spec import KeySpec
@@ -41,7 +41,7 @@ class LimitChecks:
         self.about: dict[str, KeySpec] = {}
         self._held: dict[str, set[str]] = defaultdict(set)
         self._runs: dict[str, Token | None] = {}  # that have started in a child, and not ended
-        self._began_ms: deque[int] = deque()
+        self._starts: deque[tuple[int, str]] = deque()  # times and jobs, in the rate's latest period
         self._turn: Counter[str] = Counter()  # by tenant: jobs admitted by this operation
         self._turns: dict[str, int] = {}  # by waiting tenant: other jobs admitted since its last one
 
@@ -56,10 +56,14 @@ class LimitChecks:
             self._held[key].discard(job_id)
             if new.state in HELD and not about.may_wait:  # `started` checks jobs that may be prefetched
                 self._held[key].add(job_id)
-                most = limited_jobs.MOST.get(key, 1_000)
-                self._need(len(self._held[key]) <= most, "{} run at once under {}", self._held[key], key)
+                self._need(self._fit(self._held[key], key), "{} run at once under {}", self._held[key], key)
         if old is not None and (old.state, new.state) == (S.WAITING, S.READY):
             self._admitted(about)
+
+    def _fit(self, job_ids: Collection[str], key: str, rate: int | None = None) -> bool:
+        """Return whether these jobs' costs are within a rate, or else the key's concurrency. One job always fits."""
+        limit = rate or limited_jobs.MOST.get(key, 1_000)
+        return len(job_ids) <= 1 or sum(self.about[job_id].cost(key) for job_id in job_ids) <= limit
 
     def _admitted(self, about: KeySpec) -> None:
         if not about.keys and about.queue == "b" and about.tenant is not None:
@@ -84,15 +88,15 @@ class LimitChecks:
         for key in self.about[job_id].keys:
             runs = [one for one, token in self._runs.items() if key in self.about[one].keys
                     and (self._rows[one].state, self._rows[one].token) == (S.RUNNING, token)]
-            self._need(len(runs) <= limited_jobs.MOST.get(key, 1_000), "{} have started under {}, and not ended", runs,
-                       key)
+            self._need(self._fit(runs, key), "{} have started under {}, and not ended", runs, key)
         if "rate" not in self.about[job_id].keys:
             return
         limit, now_ms = limited_jobs.ORDERED["rate"], self._store.store_now_ms()
-        self._began_ms.append(now_ms)
-        if len(self._began_ms) > (limit.rate or 0):
-            within_ms = now_ms - self._began_ms.popleft()
-            self._need(within_ms >= limit.per_s * 1000, "{} starts {} ms after those before it", job_id, within_ms)
+        self._starts.append((now_ms, job_id))
+        while now_ms - self._starts[0][0] >= limit.per_s * 1000:
+            self._starts.popleft()
+        self._need(self._fit([one for _, one in self._starts], "rate", limit.rate), "{} start in one period",
+                   self._starts)
 
     def ended(self, job_id: str, token: Token) -> None:
         """Record the end of a run."""
@@ -102,9 +106,11 @@ class LimitChecks:
     def _check_permits(self) -> None:
         """Check that no key has more start permits than its limit, whichever nodes die now."""
         entries = self._store._table.entries.of_kind(HOLDS)
-        may = Counter(key for job_id, entry in entries.items() if not entry.place & USED
-                      and self._rows[job_id].state not in OVER for key in self.about[job_id].keys)
-        over = {key: jobs for key, jobs in may.items() if jobs > limited_jobs.MOST.get(key, 1_000)}
+        permitted: dict[str, list[str]] = defaultdict(list)
+        for job_id, entry in entries.items():
+            for key in () if entry.place & USED or self._rows[job_id].state in OVER else self.about[job_id].keys:
+                permitted[key].append(job_id)
+        over = {key: job_ids for key, job_ids in permitted.items() if not self._fit(job_ids, key)}
         self._need(not over, "too many have leave to start: {}", over)
 
     # At the end

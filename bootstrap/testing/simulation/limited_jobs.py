@@ -39,6 +39,8 @@ def batches(rng: random.Random) -> Iterator[list[NewJob]]:
     for number in range(rng.choice((0, 20, 40))):
         queue = rng.choice("aab")
         about = KeySpec(queue, rng.choice(KEYS), rng.choice((None, None, Tenant("big"))), rng.choice((0, 0, 5)))
+        if number % 4 == 3:  # some cost more than their key's limit
+            about = about._replace(costs=((about.keys[number // 4 % len(about.keys)], 4 if number % 5 == 0 else 2),))
         yield [_job(f"k{number}", rng.choice(_KINDS), queue, about, rng.choice((0.0, 0.0, 0.0, 1.5)))]
     if rng.random() < 0.3:
         yield [_job(f"big{number}", "ok", "b", KeySpec("b", (), Tenant("big"))) for number in range(FLOOD)]
@@ -58,6 +60,8 @@ def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
             kind = rng.choice(_KINDS) if rng.random() < 0.2 else BRIEF
             keys = ("one", key) if rng.random() < 0.05 else (key,)
             about = KeySpec(rng.choice(queues), keys, rng.choice((None,) * 7 + (Tenant("big"),)), 0, kind != "once")
+            if number == 25:
+                about = about._replace(costs=((key, 2),))
             jobs.append(_job(f"b{burst}-{number}", kind, about.queue, about))
         yield jobs
 

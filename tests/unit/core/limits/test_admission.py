@@ -31,7 +31,8 @@ class Place:
         self.slots = {"q": 5}
 
     def push(self, *job_ids, priority=0, queue="q", keys=(), tenant=None):
-        about = pack_about(KeySpec(queue, tuple(keys), tenant and tenant_of(tenant), priority))
+        costs = tuple(keys.items()) if isinstance(keys, dict) else ()
+        about = pack_about(KeySpec(queue, tuple(keys), tenant and tenant_of(tenant), priority, costs=costs))
         for job_id in job_ids:
             self.now_ms += 1
             line, place = first_wait_list(about, 0)
@@ -74,7 +75,8 @@ class Place:
             steps = []
             for line, count in wanted:
                 rows = sorted((row for row in self.rows.values() if row.line == line), key=lambda row: row.place)
-                self.admission.waiting.seen(line, count, len(rows[:count]))
+                if all(step.line != line for step in steps):
+                    self.admission.waiting.seen(line, count, len(rows[:count]))
                 steps += self.admission.admit(rows[:count], self.now_ms)
             self.apply(steps)
             if not steps:
@@ -411,3 +413,90 @@ def test_round_skips_keys_that_are_still_full(monkeypatch):
     monkeypatch.setattr(KeyCapacity, "room", lambda self, key, now_ms: asked.add(key) or room(self, key, now_ms))
     place.end("b1")
     assert (place.began[-1], asked) == ("b2", {"b"})
+
+
+# Costs
+
+@pytest.mark.parametrize("tenants", [(None, None), ("a", "a"), ("a", "b"), (None, "b")])
+@pytest.mark.parametrize("other_keys", [{}, {"calls": 1}])
+def test_cheaper_jobs_wait_behind_a_costly_one(tenants, other_keys):
+    place = Place(gpu=KeyLimit(running=4), calls=KeyLimit(running=100))
+    place.push("first", keys={**other_keys, "gpu": 2})
+    place.push("costly", keys={**other_keys, "gpu": 3}, tenant=tenants[0])
+    place.push("cheap", "last", keys={**other_keys, "gpu": 1}, tenant=tenants[1])
+    assert place.began == ["first"]
+    assert place.admission.wants(place.now_ms, place.slots) == [], "a blocked key costs no reads"
+    place.end("first")
+    assert place.running() == ["costly", "cheap"]
+
+
+def test_cost_above_the_limit_runs_alone_but_not_under_a_limit_of_zero():
+    place = Place(gpu=KeyLimit(running=2), shut=KeyLimit(running=0))
+    place.push("never", keys={"shut": 5})
+    for job_id, cost in (("a", 1), ("huge", 5), ("b", 1)):
+        place.push(job_id, keys={"gpu": cost})
+    for job_id in ("a", "huge", "b"):
+        assert place.running() == [job_id]
+        place.end(job_id)
+
+
+def test_round_is_due_when_the_first_cost_fits_the_rate():
+    place = Place(tokens=KeyLimit(rate=1_000, per_s=100.0))
+    for job_id in "abc":
+        place.push(job_id, keys={"tokens": 300})
+        place.end(job_id)
+        place.now_ms += 10_000
+    place.push("costly", keys={"tokens": 700})
+    assert place.admission.next_ms(place.now_ms) == 1_111_000, "one period after the second start"
+    for place.now_ms, running in ((1_110_999, []), (1_111_000, ["costly"])):
+        place.go_on()
+        assert place.running() == running
+
+
+@pytest.mark.parametrize("event", ["cancel", "pause", "priority"])
+def test_costly_job_blocks_only_while_it_is_first(event):
+    place = Place(gpu=KeyLimit(running=4))
+    place.slots = {"q": 5, "other": 5}
+    place.push("first", keys={"gpu": 2})
+    place.push("costly", keys={"gpu": 3}, queue="other")
+    place.push("cheap", keys={"gpu": 2}, priority=int(event == "priority"))
+    if event == "cancel":
+        del place.rows["costly"]
+        place.admission.ended_waiting("costly")
+    elif event == "pause":
+        place.slots["other"] = 0
+    place.go_on()
+    assert place.began == ["first", "cheap"]
+
+
+@pytest.mark.parametrize("costs", [(100, 10), (10, 100), (1, 50)])
+def test_tenants_share_a_key_by_cost(costs):
+    place = Place(gpu=KeyLimit(running=200))
+    place.push("first", keys={"gpu": 200})
+    for cost in costs:
+        place.push(*(f"{cost} {number}" for number in range(700 // cost)), keys={"gpu": cost}, tenant=str(cost))
+    used = Counter()
+    while used.total() < 800:
+        place.end(*place.running()[:10])
+        used = Counter(cost for job_id in place.began[1:] for cost in [int(job_id.split()[0])] for _ in range(cost))
+        assert abs(used[costs[0]] - used[costs[1]]) <= 100
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_random_costs_under_several_keys_neither_exceed_a_limit_nor_deadlock(seed):
+    rng, costs = random.Random(seed), {}
+    place = Place(a=KeyLimit(running=4), b=KeyLimit(4, 9, 1.0), c=KeyLimit(running=4), d=KeyLimit(rate=5))
+    while len(costs) < 40 or place.rows:
+        if len(costs) < 40 and rng.random() < 0.7:
+            keys = {key: rng.choice((1, 1, 2, 3, 6)) for key in rng.sample("abcd", rng.randint(1, 3))}
+            costs[job_id := str(len(costs))] = keys
+            place.push(job_id, keys=keys, tenant=rng.choice((None, "x", "y")), priority=rng.choice((0, 0, 1)))
+        elif place.running():
+            place.end(rng.choice(place.running()))
+        elif place.rows:
+            place.now_ms = place.admission.next_ms(place.now_ms)
+            assert place.now_ms is not None, place.lines()
+            place.go_on()
+        for key in "abc":
+            held = [costs[job_id][key] for job_id in place.running() if key in costs[job_id]]
+            assert len(held) == 1 or sum(held) <= 4
