@@ -287,7 +287,7 @@ class Run(Execution):
         return self._call_unless_saved(steps.with_retries(steps.saved_result))
 
     async def _call_serial_async(self, steps: JobSteps) -> Any:
-        returned = self._call_unless_saved(await steps.with_retries_async(steps.saved_result))
+        returned = self._call_unless_saved(await steps.asaved_result())
         return await returned if hasattr(returned, "__await__") else returned
 
     def _call_unless_saved(self, result: bytes | None) -> Any:

@@ -25,7 +25,7 @@ from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, Put
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import KvEntry
@@ -90,13 +90,23 @@ def decode_state(key: str, data: bytes) -> dict[str, Any]:
 
 def load(store: KvStore, job_id: str, key: str) -> Loaded:
     """Read a key's state, and whether this job has saved it already."""
-    found, results = store.read_entries([ByIds(STATE, [key, key + SUFFIX]), ByIds(STEP, [_result_id(job_id)])]).entries
-    states = [entry for entry in found if entry.id == key]
-    owners = next((owners_in(entry.data) for entry in found if entry.id != key), None)
-    result = steps_of(results[0].data).get(_RESULT, b"") if results else None
-    if not states:
+    return load_many(store, [(job_id, key)])[0]
+
+
+def load_many(store: KvStore, jobs: Sequence[tuple[str, str]]) -> list[Loaded]:
+    """Do as `load` for each job id and key, in one read."""
+    found = store.read_entries([ByIds(STATE, [one for _, key in jobs for one in (key, key + SUFFIX)]),
+                                ByIds(STEP, [_result_id(job_id) for job_id, _ in jobs])])
+    states, results = ({entry.id: entry for entry in entries} for entries in found.entries)
+    return [_loaded(key, states, results.get(_result_id(job_id))) for job_id, key in jobs]
+
+
+def _loaded(key: str, states: Mapping[str, KvEntry], saved: KvEntry | None) -> Loaded:
+    owners = owners_in(states[key + SUFFIX].data) if key + SUFFIX in states else None
+    result = None if saved is None else steps_of(saved.data).get(_RESULT, b"")
+    if (state := states.get(key)) is None:
         return Loaded(key, b"", ABSENT, result, 0, owners)
-    return Loaded(key, states[0].data, states[0].version, result, states[0].place, owners)
+    return Loaded(key, state.data, state.version, result, state.place, owners)
 
 
 def save_change(run: tuple[str, Token], loaded: Loaded, data: bytes, result: bytes, *, is_saga: bool) -> Change:

@@ -16,9 +16,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.durable import stops
-from callboard.backends.executors.durable.async_tasks import Task, job_tasks, reach, settle, sleep_s, unwind
+from callboard.backends.executors.durable.async_batches import try_batched
+from callboard.backends.executors.durable.async_tasks import Task, is_settled, job_tasks, reach, settle, sleep_s, unwind
 from callboard.backends.executors.durable.async_timeouts import Timeout, main_task, timeouts_of
 from callboard.backends.executors.durable.step_calls import StepCall
+from callboard.backends.executors.durable.step_memory import read_store_time, write_together
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.durable.events import Awaited, WaitKind
 from callboard.core.errors import Asleep, StaleToken, StoreUnavailable
@@ -88,7 +90,7 @@ class Scheduler:
         self._unwound: Sequence[Task] = ()
         self._polled_s = 0.0
         self._skipped_calls = 0
-        self._closing = False
+        self._closing = self._is_loaded = self._is_advancing = False
 
     # For the job's tasks
 
@@ -113,20 +115,54 @@ class Scheduler:
             del self._names[task]
             self._steps.pop(task, None)
             self._changed.set()
+            if self._driver is None or self._driver.done():
+                self._timeouts.listeners.pop(self._loop, None)
+
+    async def begin_step(self, step: StepCall) -> None:
+        """Wait for a step's first turn. A new step that has nothing to take turns with begins at once."""
+        if not self._is_loaded and self._memory.is_unread_and_empty:
+            self._is_loaded = self._memory.read_if_empty()
+        if self._is_loaded and not (step.has_outcome or step.may_block) and self._needs_no_turn():
+            self._state.commit([step.name])
+            if not self._memory.is_dirty:
+                self._timeouts.listeners[self._loop] = self._wake  # another task may yet set one around the step
+                return
+        await self.turn(step)
+
+    async def end_attempt_of(self, step: StepCall) -> None:
+        """Wait until a step's result is stored and the job may have it, or for the step's next attempt."""
+        if self._memory.is_unwritten(step.name) and not step.call.in_transaction and self._is_alone():
+            await try_batched(write_together, self._memory)
+            if step.is_in_memory and self._needs_no_turn():
+                step.take(self._waits.seen)
+                return
+        await self.turn(step, is_live=True)
+
+    def _needs_no_turn(self) -> bool:
+        """Return True if the driver would grant the current task's turn at once, and store no order."""
+        state, main = self._state, self._main
+        if self._turns or self._is_advancing or self._timeouts.all or self._closing or self._unwound:
+            return False
+        return (main is not None and len(self._names) == 1 and main in self._names and not main.cancelling()
+                and not state.stopped_attempts and state.ending() is None
+                and self._memory.numbers(memory.CALLS)[0] <= state.calls and is_settled(self._loop))
 
     async def turn(self, wait: Wait, *, is_live: bool = False) -> None:
         """Wait until the job may have the outcome, or a step may begin its next attempt."""
         turn = _Turn(wait, self._loop.create_future(), is_live)
         self._turns.add(turn)
         self._new.append(turn)
-        self._changed.set()
-        if self._driver is None or self._driver.done():
-            self._timeouts.listeners[self._loop] = self._changed.set
-            self._driver = self._loop.create_task(self._drive(), name="callboard-steps")
+        self._wake()
         try:
             await turn.future
         finally:
             self._turns.discard(turn)
+
+    def _wake(self) -> None:
+        self._changed.set()
+        if self._driver is None or self._driver.done():
+            self._timeouts.listeners[self._loop] = self._wake
+            self._driver = self._loop.create_task(self._drive(), name="callboard-steps")
 
     def has_caused(self, error: BaseException) -> bool:
         """Return True if this error is only the job's tasks being ended by this scheduler."""
@@ -185,18 +221,30 @@ class Scheduler:
 
     # The driver
 
+    async def _load(self) -> None:
+        if self._memory.is_unread_and_empty and not self._memory.read_if_empty():
+            await try_batched(read_store_time, self._memory)
+            self._memory.read_if_empty()
+        if not self._memory.is_read:
+            await self._state.with_retries_async(self._memory.read)
+        self._state.load()
+        self._is_loaded = True
+
     async def _drive(self) -> None:
         try:
-            if not self._memory.is_read:
-                await self._state.with_retries_async(self._memory.read)
-            self._state.load()
+            await self._load()
             while not self._unwound:
                 await settle()
                 self._changed.clear()
                 self._name_timeouts()
                 if not self._names and (self._closing or not self._named_timeouts()):
                     return
-                if not await self._advance():
+                if len(self._steps) == 1 and not (self._turns or self._timeouts.all) and self._is_alone():
+                    return  # until there is something to decide again
+                self._is_advancing = True
+                has_advanced = await self._advance()
+                self._is_advancing = False
+                if not has_advanced:
                     await self._pause()
         except Asleep as asleep:  # until an earlier job with this id is undone
             self._unwind(partial(Asleep, *asleep.args))
@@ -204,7 +252,8 @@ class Scheduler:
             self._state.broken = broken = error
             self._unwind(lambda: broken)
         finally:
-            self._timeouts.listeners.pop(self._loop, None)
+            if not self._names or self._unwound or self._closing:
+                self._timeouts.listeners.pop(self._loop, None)
             for timeout in self._own_timeouts():
                 if timeout.expired:
                     timeout.fire()
@@ -321,10 +370,8 @@ class Scheduler:
             try:
                 if not isinstance(wait, StepCall):
                     await self._state.with_retries_async(partial(self._waits.take, wait))
-                elif outcome.is_live or wait.is_large or self._memory.is_unwritten(wait.name):
-                    await self._state.with_retries_async(partial(wait.take, self._waits.seen))
-                else:  # a replay needs no thread
-                    wait.take(self._waits.seen)
+                else:
+                    await self._take_step(wait, is_live=outcome.is_live)
             except (StaleToken, StoreUnavailable):
                 raise
             except Exception as error:  # noqa: BLE001 - it is raised in the task that waits
@@ -339,10 +386,20 @@ class Scheduler:
         else:
             outcome.fire()
 
+    async def _take_step(self, step: StepCall, *, is_live: bool) -> None:
+        if self._memory.is_unwritten(step.name):
+            await try_batched(write_together, self._memory)
+        if step.is_in_memory and not (is_live and step.has_failed):
+            step.take(self._waits.seen)
+        else:
+            await self._state.with_retries_async(partial(step.take, self._waits.seen))
+
     async def _start_steps(self) -> None:
         turns, self._starts = [turn for turn in self._starts if not turn.is_over], []
         if turns:
             self._state.commit([turn.wait.name for turn in turns])
+        if self._memory.is_dirty:
+            await try_batched(write_together, self._memory)
         if self._memory.is_dirty:
             await self._state.with_retries_async(self._memory.write)
         for turn in turns:

@@ -44,11 +44,17 @@ class Reach:
 
 async def settle() -> None:
     """Let the tasks of this job run until each of them waits."""
-    ready = getattr(asyncio.get_running_loop(), "_ready", None)  # uvloop does not show it
+    loop = asyncio.get_running_loop()
     for _ in range(_TICKS_MAX):
         await asyncio.sleep(0)
-        if ready is not None and not any(map(_is_ours, of_same_job(list(map(_CONTEXT, ready.copy()))))):
+        if is_settled(loop):
             return
+
+
+def is_settled(loop: asyncio.AbstractEventLoop) -> bool:
+    """Return True if it is certain that no other task of this job is ready to run."""
+    ready = getattr(loop, "_ready", None)  # uvloop does not show it
+    return ready is not None and not any(map(_is_ours, of_same_job(list(map(_CONTEXT, ready.copy())))))
 
 
 def _is_ours(context: Context) -> bool:

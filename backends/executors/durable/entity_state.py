@@ -34,11 +34,11 @@ class EntityState:
         is_dirty: True if `save_kept` has something to write.
     """
 
-    def __init__(self, memory: StepMemory, key: str, context: JobContext) -> None:
-        """Read the state. Store errors propagate."""
+    def __init__(self, memory: StepMemory, key: str, context: JobContext, loaded: state.Loaded | None = None) -> None:
+        """Read the state, unless it is given. Store errors propagate."""
         self._memory = memory
         labels = labels_of(context.tenant.name if context.tenant else None, context.tags)
-        self._loaded = state.load(store_of_jobs(), memory.run[0], key)._replace(labels=labels)
+        self._loaded = (loaded or state.load(store_of_jobs(), memory.run[0], key))._replace(labels=labels)
         self._lock = threading.Lock()
         self._value: dict[str, Any] | None = None
         self._thread: int | None = None

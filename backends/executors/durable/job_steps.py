@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from callboard.backends.executors.durable.waits import Wait
     from callboard.core.context import JobContext
     from callboard.core.durable.events import Reply
+    from callboard.core.durable.state import Loaded
     from callboard.core.execution.steps import FlowOfRun, Verb
 
 _LAST_S: Final = 1.0
@@ -127,10 +128,10 @@ class JobSteps(RunState):
         return self._unawaited.add(astep, f"astep({name!r})", astep())
 
     async def _run_in_turns(self, step: StepCall, scheduler: Scheduler) -> None:
-        await scheduler.turn(step)
+        await scheduler.begin_step(step)
         while not step.has_outcome:
             await (step.attempt_async() if self.entity is None else self._attempt_beside_state(step, scheduler))
-            await scheduler.turn(step, is_live=True)
+            await scheduler.end_attempt_of(step)
 
     async def _run_nested(self, step: StepCall) -> None:
         while not step.has_outcome:
@@ -265,19 +266,26 @@ class JobSteps(RunState):
         stream.emit(None if step is None else step.name, value)
         return hasattr(self.context.report, "has_ended")
 
-    def load_state(self) -> EntityState:
-        """Read the state of the job's serial key, once. Store errors propagate."""
+    def load_state(self, loaded: Loaded | None = None) -> EntityState:
+        """Read the state of the job's serial key, once, unless it is given. Store errors propagate."""
         from callboard.backends.executors.durable.entity_state import EntityState  # noqa: PLC0415 - see the class
 
         if self.context.serial is None:
             self.refuse('job.state belongs to a serial key, and this job has none: give it one, as in '
                         '@callboard.job(serial="account:{account}")')
-        self.entity = self.entity or EntityState(self.memory, self.context.serial, self.context)
+        self.entity = self.entity or EntityState(self.memory, self.context.serial, self.context, loaded)
         return self.entity
 
     def saved_result(self) -> bytes | None:
         """Load the state, and return the result that an earlier run of this job saved with it."""
         return self.load_state().saved_result if has_store() else None
+
+    async def asaved_result(self) -> bytes | None:
+        """Do as `saved_result` without blocking the event loop."""
+        from callboard.backends.executors.durable.async_batches import try_batched  # noqa: PLC0415 - async jobs only
+
+        await try_batched(_load_states, self)
+        return await self.with_retries_async(self.saved_result) if self.entity is None else self.entity.saved_result
 
     def state(self) -> dict[str, Any]:
         """See `Steps`."""
@@ -358,7 +366,8 @@ class JobSteps(RunState):
         self.check()
         stops.wait_for_stopped(self)
         if self.stream is not None and self._process == os.getpid():
-            self.with_retries(self._end_stream)
+            self.stream.roll_back_unfinished()
+            self.with_retries(self.stream.flush)
 
     async def areturned(self) -> None:
         """Do as `returned` for an async job, and end what it has left pending."""
@@ -371,12 +380,9 @@ class JobSteps(RunState):
             await self._scheduler().close(finish_steps=False)
             await stops.await_stopped(self)
         if self.stream is not None and self._process == os.getpid():
-            await self.with_retries_async(self._end_stream)
-
-    def _end_stream(self) -> None:
-        if self.stream is not None:
             self.stream.roll_back_unfinished()
-            self.stream.flush()
+            if self.stream.is_dirty:
+                await self.with_retries_async(self.stream.flush)
 
     @property
     def _has_unwritten_reports(self) -> bool:
@@ -501,6 +507,14 @@ class JobSteps(RunState):
     def undone(self) -> str:
         """The reason why the job must not be retried, or an empty string."""
         return describe_unstored(found) if (found := self.memory.undone) else ""
+
+
+def _load_states(runs: Sequence[JobSteps]) -> None:
+    from callboard.core.durable.state import load_many  # noqa: PLC0415 - serial jobs only
+
+    jobs = [(run.context.job_id, run.context.serial or "") for run in runs]
+    for run, loaded in zip(runs, load_many(store_of_jobs(), jobs), strict=True):
+        run.load_state(loaded)
 
 
 def _new_wait(verb: Verb, call: Call, args: Sequence[Any]) -> Wait:

@@ -309,7 +309,7 @@ class RunState:
 
                 warn = None if self.execution.is_failed_hook else self.warn
                 self.stream = StreamWriter(store_of_jobs(), self.memory, warn)
-                self.memory.flush_stream = self.stream.flush
+                self.memory.stream = self.stream
             return self.stream
 
     def running_step(self) -> Call | None:
@@ -464,7 +464,7 @@ class RunState:
         """Do as `with_retries` without blocking the event loop, and hold no thread between tries."""
         from asyncio import get_running_loop, sleep  # noqa: PLC0415 - async jobs only
 
-        threads = _store_threads(os.getpid()) if node_signal() else None
+        threads = store_threads()
         while True:
             try:
                 return await get_running_loop().run_in_executor(threads, copy_context().run, ask)
@@ -478,9 +478,13 @@ class RunState:
         return self.context.deadline_boot_s + self.execution.extra_s - boot_ns() / NS
 
 
+def store_threads() -> Executor | None:
+    """Return a worker process's threads for store calls; None elsewhere. With asyncio's few, few would share a trip."""
+    return _threads_of(os.getpid()) if node_signal() else None
+
+
 @cache
-def _store_threads(_pid: int) -> Executor:
-    """Return a worker process's threads for store calls. With asyncio's own few, as few steps would share a commit."""
+def _threads_of(_pid: int) -> Executor:
     from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - async jobs only
 
     return ThreadPoolExecutor(_STORE_THREADS, "callboard-steps")

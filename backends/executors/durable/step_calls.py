@@ -92,9 +92,9 @@ class StepCall(Checkpoint):
         return self._retry_s is not None or (self.memory.knows(memory.TRIES + self.call.key) and not self.has_outcome)
 
     @property
-    def is_large(self) -> bool:
-        """True if its result is stored outside the job's memory."""
-        return reference_in(self.memory.find(self.name) or b"") is not None
+    def is_in_memory(self) -> bool:
+        """True unless its result has yet to be stored, or lies outside the job's memory."""
+        return not self.memory.is_unwritten(self.name) and reference_in(self.memory.find(self.name) or b"") is None
 
     def restore(self) -> None:
         """Find out when the next attempt is due, and store that after one has failed."""

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import threading
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from callboard.backends.executors.ports import providers
 from callboard.backends.executors.stop_signal import node_signal
@@ -27,9 +27,10 @@ from callboard.core.execution.run_entries import (
     watched_id,
 )
 from callboard.core.execution.steps import OURS, describe_compensated, pack_steps, steps_of
+from callboard.core.kv.groups import SHARES_MAX_BYTES, split_written
 from callboard.core.kv.kinds import AWAITS, DATA, EVENT, SAGA, STEP, UNDO
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Move, Put
-from callboard.core.storage.ids import flow_of
+from callboard.core.storage.ids import CHILD, flow_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
@@ -39,12 +40,12 @@ if TYPE_CHECKING:
     from callboard.core.records import Token
 
 CLOCK_MAX_AGE_NS: Final = NS
-"""The age up to which the store's time is estimated from the last write."""
+"""The age up to which the store's time is estimated from the last call."""
 _own: Final[list[JobStore]] = []
 _SURELY_FITS_BYTES: Final = 1 << 10
 _FIRST_EVENTS: Final = 8
-_last_write: Final[list[tuple[JobStore, int, int]]] = []
-"""This process's last write of steps: the store, its time in ms, and this machine's in ns."""
+_last_call: Final[list[tuple[JobStore, int, int]]] = []
+"""This process's last call for steps: the store, its time in ms, and this machine's in ns."""
 
 
 @contextmanager
@@ -66,6 +67,45 @@ def _is_large(name: str, data: bytes) -> bool:
     return len(data) > RESULT_MAX_BYTES and not name.startswith(OURS)
 
 
+def _recent_time(store: JobStore | None = None) -> tuple[int, int] | None:
+    """Return the store's time and this machine's at a worker process's last call, unless that is too old."""
+    for called, now_ms, at_ns in _last_call[:] if node_signal() else ():
+        if boot_ns() - at_ns < CLOCK_MAX_AGE_NS and called is (store or store_of_jobs()):
+            return now_ms, at_ns
+    return None
+
+
+class Stream(Protocol):
+    """The part of `StreamWriter` by which a step's pieces are stored with its result at the latest."""
+
+    def flush(self, write_with_step: Callable[[Change], int | None] | None = None) -> bool:
+        """See `StreamWriter`."""
+        ...
+
+    def begin_flush(self, locks: ExitStack) -> Change | None:
+        """See `StreamWriter`."""
+        ...
+
+    def written(self, version: int | None) -> None:
+        """See `StreamWriter`."""
+        ...
+
+
+class PageWrite(NamedTuple):
+    """A write of new entries.
+
+    Attributes:
+        changes: The write itself, and a test that no client waits for a step.
+        pages: The last page and those behind it, as they will be.
+    """
+
+    changes: tuple[Change, Change]
+    new: dict[str, bytes]
+    pages: list[dict[str, bytes]]
+    begins_saga: bool
+    has_pieces: bool
+
+
 class StepMemory:
     """One run's view of the job's memory. Thread-safe.
 
@@ -81,7 +121,7 @@ class StepMemory:
         refusal: The reason why the job must not continue, or an empty string.
         stream_head: The head entry of the job's stream, if it has one.
         first_events: The oldest events of its own mailbox, which save a woken job a read.
-        flush_stream: `StreamWriter.flush`. A step's pieces are stored with its result at the latest.
+        stream: The writer of the job's stream, once it has one.
     """
 
     def __init__(self, job_id: str, token: Token) -> None:
@@ -105,7 +145,7 @@ class StepMemory:
         self.refusal = ""
         self.stream_head: Sequence[KvEntry] = ()
         self.first_events: Sequence[KvEntry] = ()
-        self.flush_stream: Callable[[Callable[[Change], int | None]], bool] | None = None
+        self.stream: Stream | None = None
         self._stores: dict[int, JobStore] = {}  # by process: to look the store up costs a quarter of a step
 
     def read(self, store: JobStore | None = None) -> None:
@@ -131,6 +171,22 @@ class StepMemory:
                 refused = saga[0].version if saga else ABSENT
                 self.is_read = not saga or bool(self.refusal) or self._join(store, saga[0])
 
+    def read_if_empty(self) -> bool:
+        """Load the memory if that takes no store call. Return True if it did."""
+        if not (self.is_unread_and_empty and (times := _recent_time()) and self._read_lock.acquire(blocking=False)):
+            return False
+        try:
+            if not self.is_read:
+                (self.read_ms, self._read_ns), self._pages, self.is_read = times, [{}], True
+        finally:
+            self._read_lock.release()
+        return True
+
+    @property
+    def is_unread_and_empty(self) -> bool:
+        """True if `read` has only the store's time to find out. A child also reads its link."""
+        return self.starts_empty and not self.is_read and not self._job_id.startswith(CHILD)
+
     def _join(self, store: JobStore, saga: KvEntry) -> bool:
         """Continue the job's saga, or wait for an earlier job's. Either this or the leader's next action is refused."""
         if self._version == ABSENT:  # a job's own saga is written with its steps
@@ -149,10 +205,9 @@ class StepMemory:
         asks: list[Ask] = [InList(STEP, job_id), ByIds(AWAITS, [job_id]), ByIds(SAGA, [job_id]),
                            ByIds(DATA, [undone_id(job_id), stream_id(job_id)]),
                            InList(EVENT, self.boxes[0], _FIRST_EVENTS)]
-        for written, now_ms, at_ns in _last_write[:] if self.starts_empty and node_signal() else ():
-            if written is store and boot_ns() - at_ns < CLOCK_MAX_AGE_NS:
-                self.read_ms, self._read_ns = now_ms, at_ns
-                return [()] * len(asks)
+        if self.starts_empty and (times := _recent_time(store)):
+            self.read_ms, self._read_ns = times
+            return [()] * len(asks)
         found = store.read_entries(asks)
         self.read_ms, self._read_ns = found.now_ms, boot_ns()
         return found.entries
@@ -250,7 +305,7 @@ class StepMemory:
                 self._store_large(name, new)
             if not new:  # another thread's write had it
                 return
-            is_stored = self.flush_stream is not None and self.flush_stream(partial(self._write_pages, new, also))
+            is_stored = self.stream is not None and self.stream.flush(partial(self._write_pages, new, also))
             while not is_stored and self._write_pages(new, also) is None:
                 # An earlier write of this run may have been applied although its reply was lost.
                 before = len(self._pages), self._version
@@ -258,17 +313,44 @@ class StepMemory:
                 if before == (len(self._pages), self._version):
                     steps = [f"its step {name!r}" for name in new if not name.startswith(OURS)] or ["its progress"]
                     raise StaleToken(f"job {self._job_id} has been reassigned: {steps[-1]} is not stored")
-            with self._lock:
-                self._kept.update(new)
-                self._new = {name: data for name, data in self._new.items() if new.get(name) is not data}
-                del self._with[: len(also)]
+            self._keep(new, also)
+
+    def begin_write(self, locks: ExitStack) -> PageWrite | None:
+        """Prepare a write that may share a store call, and lock until `end_write`. Return None if it needs `write`."""
+        if not self.is_read or self.has_predecessor or not self._write_lock.acquire(blocking=False):
+            return None
+        locks.callback(self._write_lock.release)
+        with self._lock:
+            new = {} if self._with else dict(self._new)
+        if not new or sum(map(len, new.values())) > min(SHARES_MAX_BYTES, RESULT_MAX_BYTES):
+            return None
+        if self.stream is None:
+            return self._page_write(new, ())
+        pieces = self.stream.begin_flush(locks)
+        return None if pieces is None else self._page_write(new, (), pieces if pieces.writes else None)
+
+    def end_write(self, write: PageWrite, written: WriteResult) -> None:
+        """Record the result of `begin_write`. After a refusal the entries stay new, and `write` finds out why."""
+        if self._take_written(write, written) is not None:
+            if write.has_pieces and self.stream is not None:
+                self.stream.written(written.version)
+            self._keep(write.new, ())
+
+    def _keep(self, new: dict[str, bytes], also: Sequence[object]) -> None:
+        with self._lock:
+            self._kept.update(new)
+            self._new = {name: data for name, data in self._new.items() if new.get(name) is not data}
+            del self._with[: len(also)]
 
     def _write_pages(self, new: dict[str, bytes], also: Sequence[Put | Drop | Move],
                      pieces: Change | None = None) -> int | None:
-        """Write over the last page as this run knows it, so that a copy which arrives late changes nothing.
+        """Return the new version, or None if the write was refused."""
+        write = self._page_write(new, also, pieces)
+        return self._take_written(write, self._commit(write.changes))
 
-        Return the new version, or None if the write was refused.
-        """
+    def _page_write(self, new: dict[str, bytes], also: Sequence[Put | Drop | Move],
+                    pieces: Change | None = None) -> PageWrite:
+        """Return a write over the last page as this run knows it, so that a copy which arrives late changes nothing."""
         job_id, last, pages = self._job_id, len(self._pages) - 1, with_entries(self._pages, new, self._all_read_small)
         puts = [put_steps(job_id, None if page is self._pages[-1] else pack_steps(page, next(reversed(new))), number)
                 for number, page in enumerate(pages, last)] + [one for one in also if not isinstance(one, Move)]
@@ -280,19 +362,21 @@ class StepMemory:
         if pieces is not None:
             change = change._replace(writes=[*puts, *pieces.writes], expects=[*change.expects, *pieces.expects],
                                      notify=[*change.notify, *pieces.notify])
-        written = self._commit([change, self._unwatched])
+        return PageWrite((change, self._unwatched), new, pages, begins_saga, pieces is not None)
+
+    def _take_written(self, write: PageWrite, written: WriteResult) -> int | None:
         if not written.done[1]:
-            store_of_jobs().notify(f"job-{job_id}")
+            store_of_jobs().notify(f"job-{self._job_id}")
         if written.done[0]:
-            self._pages[last:], self._version = pages, written.version
-            self.is_saga |= begins_saga
+            self._pages[-1:], self._version = write.pages, written.version
+            self.is_saga |= write.begins_saga
         return written.version if written.done[0] else None
 
     def _commit(self, changes: Sequence[Change]) -> WriteResult:
         store = self._stores.pop(pid := os.getpid(), None) or store_of_jobs()
         written = store.apply_changes(changes, durable=True)
         self._stores[pid] = store  # not after an error: the job may have closed it
-        _last_write[:] = [(store, written.now_ms, boot_ns())]
+        _last_call[:] = [(store, written.now_ms, boot_ns())]
         return written
 
     def _all_read_small(self) -> bool:
@@ -328,3 +412,21 @@ class StepMemory:
         """The steps that have run but are not stored, and that a retry would therefore repeat."""
         with self._lock:
             return [name for name in (*self._new, *self._refused) if not name.startswith(OURS)]
+
+
+def read_store_time(_memories: Sequence[StepMemory]) -> None:
+    """Read the store's time, which is all that empty memories need."""
+    if _recent_time(store := store_of_jobs()) is None:
+        _last_call[:] = [(store, store.read_entries([]).now_ms, boot_ns())]
+
+
+def write_together(memories: Sequence[StepMemory]) -> None:
+    """Store the new entries of several jobs in one transaction, as far as `begin_write` allows. Raises store errors."""
+    store = store_of_jobs()
+    with ExitStack() as locks:
+        writes = {memory: write for memory in memories if (write := memory.begin_write(locks)) is not None}
+        if changes := [write.changes for write in writes.values()]:
+            written = store.apply_changes([change for pair in changes for change in pair], durable=True)
+            _last_call[:] = [(store, written.now_ms, boot_ns())]
+            for (memory, write), part in zip(writes.items(), split_written(written, changes), strict=True):
+                memory.end_write(write, part)

@@ -30,14 +30,15 @@ from callboard.core.durable.streams import (
 from callboard.core.errors import StaleToken, StoreUnavailable
 from callboard.core.execution.run_entries import stream_id
 from callboard.core.execution.steps import OURS
+from callboard.core.kv.groups import SHARES_MAX_BYTES
 from callboard.core.kv.kinds import DATA
-from callboard.core.kv.values import ABSENT, ByIds
+from callboard.core.kv.values import ABSENT, ByIds, Change
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
     from callboard.backends.executors.durable.step_memory import StepMemory
-    from callboard.core.kv.values import Change, KvEntry
+    from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
 
 BUFFER_BYTES: Final = 1 << 20
@@ -99,7 +100,8 @@ class StreamWriter:
         """Buffer entries, and have them written soon."""
         with self._lock:
             self._entries += entries
-            self._buffered_bytes += sum(entry.size_bytes for entry in entries)
+            for entry in entries:
+                self._buffered_bytes += entry.size_bytes
         _flusher.schedule(self)
 
     def step_failed(self, step: str, *, interrupted: bool) -> None:
@@ -156,6 +158,19 @@ class StreamWriter:
                     written = self.store.apply_changes([change], durable=True)
                     self.written(written.version if written.done[0] else None)
         return False
+
+    def begin_flush(self, locks: ExitStack) -> Change | None:
+        """Return all that is unwritten as one change, and lock until `written`. Return None if it needs `flush`."""
+        if not self.is_dirty:
+            return Change()
+        if self._buffered_bytes <= SHARES_MAX_BYTES and self.writing.acquire(timeout=_PAUSE_MAX_S):
+            locks.callback(self.writing.release)
+            with _errors_go_to(self):
+                self.check()
+                self.make_chunks()
+                change = self.change()[0] if self.has_chunks else Change()
+                return change if self._sent == len(self._chunks) else None
+        return None
 
     # With `writing` held
 
@@ -265,7 +280,7 @@ class _Flusher:
 
 def _write_some(left: deque[StreamWriter]) -> None:
     """Write the first of these streams in one transaction. Raises StoreUnavailable."""
-    store, size_bytes, changes = left[0].store, 0, dict[StreamWriter, "Change"]()
+    store, size_bytes, changes = left[0].store, 0, dict[StreamWriter, Change]()
     with ExitStack() as locks:
         while left and left[0].store is store and size_bytes < _WRITE_BYTES:
             writer = left.popleft()
