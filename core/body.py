@@ -11,6 +11,7 @@ Plain arguments are `{"a": {name: value}}`. Everything else has its own key, whi
 | `i` | a Job's constructor arguments, as a nested body, if its `__post_init__` changed them |
 | `r` | arguments that are results of workflow steps (`core/workflows/inputs.py`) |
 | `p` | a Celery or Django task's positional parameter names, by which the dashboard masks `args` |
+| `f` | the job is a fork (`core/durable/restarts.py`) |
 | `T` | a workflow's encrypted tags (`backends/store/encrypted.py`) |
 
 The rest are options (`core/definitions/options.py`).
@@ -255,6 +256,16 @@ def may_have_tags(body: bytes) -> bool:
 def with_tags(body: bytes, tags: Sequence[str]) -> bytes:
     """Return a body that this process has encoded, with these tags in place of its own. Raises PayloadTooLarge."""
     return encode({**msgpack.unpackb(body), "t": list(tags)}, what="a job with its parent's tags", flat=True)
+
+
+def as_fork(body: bytes) -> bytes:
+    """Return a valid body with the flag of a fork. Raises PayloadTooLarge."""
+    return encode({**msgpack.unpackb(body), "f": True}, what="a fork", flat=True)
+
+
+def is_fork(body: bytes) -> bool:
+    """Return True if a valid body has the flag of a fork."""
+    return "f" in msgpack.unpackb(body)
 
 
 def plain_arguments(body: bytes) -> dict[str, Any] | None:

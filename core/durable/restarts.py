@@ -11,7 +11,7 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
-from callboard.core.body import read_body
+from callboard.core.body import as_fork, is_fork, read_body
 from callboard.core.durable import approvals, streams
 from callboard.core.durable.children import parent_of
 from callboard.core.durable.events import answer_in, awaits_id, event_id, put_answer
@@ -164,6 +164,9 @@ def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -
     if reason := refusal(action, job) or _refusal_by_entries(stored):
         raise _refused(action, job.id, reason)
     read_body(job.body)
+    if not history and is_fork(job.body):
+        raise _refused(action, job.id, "it is a fork whose steps were never copied, so all of them would run again: "
+                                       "fork the original job")
     children = open_children(history)
     states = states_of(stored.store, list(children.values()))
     lost = [name for name, child in children.items() if states.get(child) is not JobState.COMPLETED]
@@ -271,7 +274,7 @@ def fork(restart: Restart, fork_id: str) -> bool:
     if (holder := tags.push(store, [_new_job(job, fork_id)]).ids[0]) != fork_id:
         raise _refused("fork", job.id, f"job {holder} holds its unique key: try again when that is released")
     pushed = store.job(fork_id)
-    if pushed and is_unfinished_fork(pushed) and (pushed.name, pushed.body) == (job.name, job.body):
+    if pushed and is_unfinished_fork(pushed) and (pushed.name, pushed.body) == (job.name, as_fork(job.body)):
         is_new = [Expect(STEP, fork_id, ABSENT)]
         try:
             if store.apply_changes(_release(restart, fork_id, is_new), durable=True).done[0]:
@@ -290,7 +293,7 @@ def _new_job(job: JobRecord, fork_id: str) -> NewJob:
         raise _refused("fork", job.id, "its options can't be read: push it again")
     # The length of a unique key's period is not stored.
     until = UniqueUntil.DONE if options.unique_until is UniqueUntil.PERIOD else options.unique_until
-    return NewJob(fork_id, job.name, job.queue, job.body, job.priority, max_attempts=options.max_attempts,
+    return NewJob(fork_id, job.name, job.queue, as_fork(job.body), job.priority, max_attempts=options.max_attempts,
                   timeout_s=options.timeout_s, backoff=options.backoff, unique=job.unique, unique_until=until,
                   has_failed_hook=options.has_failed_hook, at_most_once=options.at_most_once,
                   result_ttl_s=options.result_ttl_ms / 1000, gate=job.gate, waits=True)

@@ -6,6 +6,7 @@ import pytest
 from durable_rig import DAY_S, Days
 
 import callboard
+from callboard.core.body import read_body
 from callboard.core.durable import restarts
 from callboard.core.errors import Conflict
 from callboard.core.kv.kinds import OF_A_JOB
@@ -102,7 +103,8 @@ def test_fork_has_the_options_outlives_its_original_and_leaves_nothing(engine, r
     original = rig.store.job(job_id)
     fork = rig.store.job(engine.queue.fork(job_id, "amount"))
     assert rig.store.job(job_id) == original
-    for name in ("name", "queue", "body", "priority", "unique", "gate", "options"):
+    assert read_body(fork.body) == read_body(original.body)
+    for name in ("name", "queue", "priority", "unique", "gate", "options"):
         assert getattr(fork, name) == getattr(original, name)
     with pytest.raises(Conflict, match=f"{fork.id} holds its unique key"):
         engine.queue.fork(job_id, "amount")
@@ -126,6 +128,20 @@ def test_interrupted_fork_does_not_start_until_the_same_call_finishes_it(engine,
     assert (engine.work(600), rig.store.job("again").state) == (0, JobState.WAITING)
     assert [engine.queue.fork(job_id, "amount", id="again") for _ in range(2)] == ["again"] * 2
     assert_repaired(engine, "again")
+
+
+@KEYS
+def test_cancelled_unfinished_fork_is_not_forked(engine, keys, monkeypatch):
+    job_id = pushed(engine, DAY_S + 1, **keys)
+    with monkeypatch.context() as patch:
+        patch.setattr(restarts, "_release", lambda *_: 1 / 0)
+        with pytest.raises(ZeroDivisionError):
+            engine.queue.fork(job_id, "amount", id="unfinished")
+    engine.rig.store.cancel("unfinished")
+    with pytest.raises(Conflict, match="fork the original job"):
+        engine.queue.fork("unfinished")
+    engine.rig.store.cancel(whole := engine.queue.fork(job_id, "amount"))
+    assert_repaired(engine, engine.queue.fork(whole))
 
 
 def test_bulk_actions_find_jobs_of_a_batch_by_a_result(engine):
