@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from callboard.core.definitions.retry import next_pause_s
 from callboard.core.durable.sagas import record_returns
+from callboard.core.durable.state import after_conflict
 from callboard.core.errors import QueueError
 from callboard.core.execution.run_entries import recounted
 from callboard.core.leader.due import DUE_TOPIC, due_soon
@@ -19,12 +20,12 @@ if TYPE_CHECKING:
 
     from callboard.actors.io_thread import IoThread
     from callboard.core.ports import JobStore
-    from callboard.core.records import FinishReceipt, Outcome, SessionId, TakenJob, Token
+    from callboard.core.records import FinishReceipt, Held, Outcome, SessionId, TakenJob, Token
 
 BATCH_MAX = 2_000
 """Maximum outcomes per store call. A completed range counts as one."""
 BATCH_MAX_BYTES = 4 << 20
-"""Maximum bytes of errors and results per store call. A single outcome is always smaller."""
+"""Maximum bytes of errors, results and states per store call. A single outcome is always smaller."""
 GATHER_S = 0.02
 """Maximum batching delay of outcomes that unblock nothing, while the pool has enough work."""
 RETRY_S = (0.05, 2.0)
@@ -84,7 +85,18 @@ class Outbox:
                 batch[at] = found[at][1](job)._replace(progress=batch[at].progress)
                 self._recounts.pop(job.token, None)
         record_returns(self._store, self._completed_reruns(batch))
-        return self._store.finish(session, batch)
+        receipt = self._store.finish(session, batch)
+        while receipt.stale and self._resolve_conflicts(batch, set(receipt.stale)):
+            receipt = self._store.finish(session, batch)._replace(quarantined=receipt.quarantined)
+        return receipt
+
+    def _resolve_conflicts(self, batch: list[Outcome | Completed], stale: set[Held]) -> bool:
+        """Replace the outcomes that were refused because their state has changed. Return True if there were any."""
+        replaced = {at: new for at, one in enumerate(batch) if not isinstance(one, Completed) and one.held in stale
+                    and (new := after_conflict(self._store, one)) is not None}
+        for at, outcome in replaced.items():
+            batch[at] = outcome
+        return bool(replaced)
 
     def _completed_reruns(self, batch: Sequence[Outcome | Completed]) -> list[TakenJob]:
         """Return the jobs that have completed and may have run before."""
@@ -176,8 +188,9 @@ def batch_size(outcomes: Sequence[Outcome | Completed]) -> int:
     """Return how many of the first outcomes fit in one store call."""
     room = BATCH_MAX_BYTES
     for number, outcome in enumerate(outcomes[:BATCH_MAX]):
-        if not isinstance(outcome, Completed) and (outcome.error is not None or outcome.result is not None):
+        if not isinstance(outcome, Completed) and (outcome.error or outcome.result or outcome.state):
             room -= len(outcome.error or b"") + len(outcome.result or b"")
+            room -= sum(len(write.data or b"") for write in outcome.state.writes) if outcome.state else 0
             if room < 0:
                 return max(number, 1)
     return min(len(outcomes), BATCH_MAX)

@@ -59,7 +59,7 @@ REPORT_NS: Final = 50_000_000
 NOT_STARTED: Final = 71
 """Exit status of a child that could not begin: an on_child_start hook failed, or a connection could not be renewed."""
 
-_NOTHING: Final = (None, False, None, None, 0.0, None)
+_NOTHING: Final = (None, False, None, None, 0.0, None, None)
 
 
 class ChildSettings(NamedTuple):
@@ -276,7 +276,7 @@ class ChildBase:
             ending = Ending(EndKind.COMPLETED, result=ending)
         memory.ring_buffer[index & MASK] = REPORTED  # first: once the node has the frame, it may reuse the position
         self.channel.send(frame(FromChild.END, index, int(ending.kind), ending.error, ending.permanent,
-                                ending.retry_after_s, ending.snooze_s, duration_ns / NS, ending.result))
+                                ending.retry_after_s, ending.snooze_s, duration_ns / NS, ending.result, ending.state))
 
     def ready(self) -> None:
         """Snapshot the process state that every job should find, and report that this child is ready."""

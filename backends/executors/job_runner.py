@@ -51,6 +51,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.durable.job_steps import JobSteps
     from callboard.core.definitions.definition import JobDefinition
+    from callboard.core.records.jobs import StateSave
     from callboard.core.workflows.inputs import Input
 
 _PACKAGE: Final = __file__.rpartition("/backends/")[0]
@@ -75,6 +76,7 @@ class Ending(NamedTuple):
     retry_after_s: float | None = None
     snooze_s: float | None = None
     result: bytes | None = None
+    state: StateSave | None = None
 
 
 class Run(Execution):
@@ -293,8 +295,10 @@ class Run(Execution):
     def _call_unless_saved(self, result: bytes | None) -> Any:
         """Call a serial job, unless an earlier run has saved its state and result."""
         self.result = result or None
-        if result is None and (tenant := self.context.tenant) and (entity := steps_of_run(self.context).entity):
-            entity.check_tenant(self.definition, self.body, tenant.name)
+        if result is None and (entity := steps_of_run(self.context).entity):
+            entity.may_defer = self.batch.runs.reports_state and not self.job.at_most_once
+            if tenant := self.context.tenant:
+                entity.check_tenant(self.definition, self.body, tenant.name)
         return self._call_function() if result is None else None
 
     def _call_function(self) -> Any:
@@ -379,8 +383,9 @@ class Run(Execution):
 
     def ending(self) -> Ending | bytes | None:
         """Return the outcome of a successful run: the bare result, unless that could overtake its messages."""
-        if self.reported or (self.has_logged and self.result is not None):
-            return Ending(EndKind.COMPLETED, result=self.result)
+        state = steps.entity.deferred if (steps := self.steps()) is not None and steps.entity is not None else None
+        if state or self.reported or (self.has_logged and self.result is not None):
+            return Ending(EndKind.COMPLETED, result=self.result, state=state)
         return self.result
 
     def _failure(self) -> FailedJobError:
@@ -455,8 +460,14 @@ class Runs:
         log_event: Callable[[str, Token | None, dict[str, Any]], None],
         progress: Callable[[Token, dict[str, Any]], None],
         extend: Callable[[int, float], None] = lambda _index, _extra_s: None,
+        *,
+        reports_state: bool = False,
     ) -> None:
-        """Store the callbacks that send events, progress and a longer time limit from within user code."""
+        """Store the callbacks that send events, progress and a longer time limit from within user code.
+
+        With `reports_state`, the caller has `Ending.state` stored with the outcome.
+        """
+        self.reports_state = reports_state
         self.extend = extend
         self.log_event = log_event
         self.progress = progress

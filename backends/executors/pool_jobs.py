@@ -7,6 +7,8 @@ import signal
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, cast
 
+import msgspec
+
 from callboard.backends.executors.pending_jobs import PendingJobs
 from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.error_record import RECORD_MAX_BYTES, error_record
@@ -17,6 +19,7 @@ from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.result import RESULT_MAX_BYTES
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.records import AssignedRange, Token, TokenRange
+from callboard.core.records.jobs import StateSave
 from callboard.core.storage.assignments import ranges_of
 
 if TYPE_CHECKING:
@@ -189,6 +192,7 @@ class PoolJobs:
         match message:
             case [
                 int(index), int(kind), error, bool(permanent), retry_after_s, snooze_s, float(duration_s), result,
+                state,
             ] if EndKind.COMPLETED <= kind <= EndKind.ASLEEP:
                 entry = link.work.entry(index)
                 if entry is None:
@@ -199,10 +203,10 @@ class PoolJobs:
                 if entry.piece.taken_back:
                     return None
                 if cancelled:
-                    end = RunEnd(entry.token, EndKind.CANCELLED, duration_s=duration_s)
+                    end = RunEnd(entry.token, EndKind.CANCELLED, duration_s=duration_s, state=_state(state))
                 else:
                     end = RunEnd(entry.token, EndKind(kind), _record(error), permanent, _seconds(retry_after_s),
-                                 _seconds(snooze_s), duration_s, _result(result))
+                                 _seconds(snooze_s), duration_s, _result(result), _state(state))
                 self.others.append(end)
                 return end.kind
             case _:
@@ -348,6 +352,13 @@ def _result(value: object) -> bytes | None:
     if value is None or (isinstance(value, bytes) and len(value) <= RESULT_MAX_BYTES):
         return value
     raise CodecError("not a result")
+
+
+def _state(value: object) -> StateSave | None:
+    try:
+        return None if value is None else msgspec.convert(value, StateSave)
+    except msgspec.ValidationError as error:
+        raise CodecError("not a state", cause=error) from error
 
 
 def _seconds(value: object) -> float | None:

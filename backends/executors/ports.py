@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.context import JobContext
     from callboard.core.execution.steps import FlowOfRun
@@ -35,10 +35,10 @@ class ChildWorkflows(Protocol):
         ...
 
     def push(self, child_id: str, what: object, parent: JobContext, options: Mapping[str, Any],
-             link: Callable[[str], None]) -> str:
+             link: Callable[[str, Sequence[NewJob]], bool]) -> str:
         """Push a child unless it exists, and return its name if it is a single job.
 
-        `link` is called first, with the name of its last step.
+        `link` is called first, with the name of its last step and any jobs that it may push. It returns True if it did.
         """
         ...
 

@@ -39,8 +39,8 @@ READS: Final = frozenset({
 
 
 def is_of_a_run(change: Change) -> bool:
-    """Return True if a change only records waits, events, results or tags, unlike an admin command or a push."""
-    if (change.moves and change.run is None) or change.feed_items or change.jobs or change.acks:
+    """Return True if a change only records waits, events, children, results or tags, unlike an admin command."""
+    if ((change.moves or change.jobs) and change.run is None) or change.feed_items or change.acks:
         return False
     kinds = (*OF_A_JOB, WAKES, LARGE, TAG, TAGGED, SAGA, UNDO, STATE)
     return bool(change.writes or change.moves or change.expects) and all(one.kind in kinds for one in change.writes)
@@ -229,6 +229,8 @@ class _ReadOnlyStore:
 
     def _hold(self, change: Change, now_ms: int) -> None:
         self._entries.hold(change, now_ms)
+        if change.jobs:
+            self.push(change.jobs)
         for write in change.writes:
             if isinstance(write, Put) and write.kind == STEP and isinstance(write.data, bytes):
                 self._report_done(write.line, write.data)

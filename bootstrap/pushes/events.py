@@ -13,11 +13,13 @@ from callboard.core.execution import memory
 from callboard.core.execution.run_entries import page_id, read_memory
 from callboard.core.kv.kinds import AWAITS, STEP
 from callboard.core.kv.values import ByIds
+from callboard.core.leader.retry_now import due_now
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.records import JobState
 from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
+from callboard.core.storage.wait_lists import ADMIT_LATER
 from callboard.core.text.printable import span
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
@@ -73,9 +75,10 @@ def may_have_asked(store: JobStore, job_id: str, name: str) -> bool:
 
 
 def _woke(store: JobStore, job_id: str, name: str, value: object, reply: Reply) -> bool:
-    """Send the event and make a sleeping job ready in one write, which saves the leader a round. False: not sent.
+    """Send the event and wake a sleeping job in one write, which saves the leader a round. False: not sent.
 
-    The job is not read. Its entries tell whether it holds keys, and whether this process has its payload key.
+    Its entries tell whether it holds keys, and whether this process has its payload key. The job is read only if it
+    can't be made ready: one with keys or a tenant queues for admission instead.
     """
     if getattr(store, "is_stand_in", False):
         return False
@@ -85,7 +88,14 @@ def _woke(store: JobStore, job_id: str, name: str, value: object, reply: Reply) 
     if not (awaits and pages) or holds or children or pages[0].data.startswith(SEALED):
         return False
     change = events.send_and_wake(awaits[0], name, value, found.now_ms, reply)
-    return change is not None and store.apply_changes([change], durable=True).done[0]
+    if change is None:
+        return False
+    if store.apply_changes([change], durable=True).done[0]:
+        return True
+    if (job := store.job(job_id)) is None or job.line != ADMIT_LATER:
+        return False
+    due = due_now(job, found.now_ms)
+    return store.apply_changes([change._replace(moves=due.moves, feed_items=due.feed_items)], durable=True).done[0]
 
 
 def _one_of(store: JobStore, box: str) -> JobRecord | None:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import logging
+import time
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeGuard
+from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
 from callboard.backends.executors.durable.step_memory import store_of_jobs
 from callboard.core.body import read_body, with_tags
@@ -15,10 +16,12 @@ from callboard.core.durable.sagas import undo_workflow_id
 from callboard.core.errors import InvalidArgument, JobFailed, PermanentError
 from callboard.core.execution.step_arguments import child_arguments
 from callboard.core.job import Job
+from callboard.core.kv.groups import SHARES_MAX_BYTES
 from callboard.core.limits.wait_lists import serial_key
 from callboard.core.records import RESULT_TTL_S, JobState
 from callboard.core.storage.ids import CHILD, COMPENSATION_CHILD, is_compensation
 from callboard.core.storage.retention import as_default_ttl
+from callboard.core.storage.tags import index as index_tags
 from callboard.core.workflows.plan import Root
 from callboard.core.workflows.progress import first_plan, plan_of
 from callboard.pushes.hooks import within_hooks
@@ -32,7 +35,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.context import JobContext
-    from callboard.core.definitions.definition import JobDefinition
     from callboard.core.records import JobRecord, NewJob
 
 _LOG: Final = logging.getLogger(__name__)
@@ -96,35 +98,33 @@ def _with_tags_of(parent: JobContext, jobs: Sequence[NewJob]) -> list[NewJob]:
     return found or list(jobs)
 
 
-class _Linked(NamedTuple):
-    """A workflow that is linked to its parent after its jobs are checked, and before they are written."""
+class _ChildQueue(Queue):
+    """A queue that links a workflow to its parent after its jobs are checked, and no later than they are written."""
 
-    flow: JobsTogether
-    link: Callable[[str], None]
-    parent: JobContext
+    def __init__(self, parent: JobContext, link: Callable[[str, Sequence[NewJob]], bool]) -> None:
+        super().__init__(store_of_jobs(), "", parent.queue)
+        self._parent, self._link = parent, link
 
-    @property
-    def definitions(self) -> list[JobDefinition]:
-        return self.flow.definitions
-
-    def jobs(self, flow_id: str, queue: str, given: Mapping[str, Any]) -> list[NewJob]:
-        root, *members = self.flow.jobs(flow_id, queue, given)
-        jobs = [root, *_with_tags_of(self.parent, members)]
-        if (key := self.parent.serial) is not None and any(serial_key(job.gate) == key for job in jobs):
+    def _write_flow(self, jobs: Sequence[NewJob], connection: object) -> tuple[str, ...]:
+        root, *members = jobs = [jobs[0], *_with_tags_of(self._parent, jobs[1:])]
+        if (key := self._parent.serial) is not None and any(serial_key(job.gate) == key for job in jobs):
             raise PermanentError(f"a job can't wait for a child with its own serial key {key!r}, which would "
                                  "never get the turn: call its code directly, or push it without waiting")
-        check_keys_of_ancestors(store_of_jobs(), self.parent.job_id, jobs)
-        last = first_plan(jobs[0].body).last
-        self.link("" if last is None else last.name)
-        return jobs
+        check_keys_of_ancestors(self.store, self._parent.job_id, jobs)
+        last = first_plan(root.body).last
+        if is_small := len(members) == 1 and not members[0].delay_s and len(members[0].body) <= SHARES_MAX_BYTES:
+            index_tags(self.store, jobs, time.time_ns() // 1000)
+        if self._link("" if last is None else last.name, jobs if is_small else ()):
+            return tuple(job.id for job in jobs)
+        return super()._write_flow(jobs, connection)
 
 
 def push(child_id: str, what: object, parent: JobContext, options: Mapping[str, Any],
-         link: Callable[[str], None]) -> str:
+         link: Callable[[str, Sequence[NewJob]], bool]) -> str:
     """See `ChildWorkflows`. Raises as `Queue.push`."""
     flow, given = _as_workflow(what, parent, options, "job.run")
     given["id"] = child_id
-    Queue(store_of_jobs(), "", parent.queue).push(_Linked(flow, link, parent), **given)
+    _ChildQueue(parent, link).push(flow, **given)
     return "" if _is_workflow(what) else flow.definitions[0].name
 
 

@@ -1,7 +1,8 @@
 """The state of a serial key: a `state` entry under that key, which is never pruned.
 
 A run reads it before its function begins. When that returns, one fenced change stores the new state and the job's
-result, so a run that follows a crash finds the result and calls nothing.
+result, so a run that follows a crash finds the result and calls nothing. A node mostly makes that change together with
+the job's outcome.
 
 The entry's position is a checksum of the key, by which version 1.0 pages. If a tenant's name is a part of the key, it
 is the state's origin: a flag, and digests of that tenant and of the key's arguments.
@@ -23,13 +24,16 @@ from callboard.core.execution.steps import OURS, pack_steps, steps_of
 from callboard.core.kv.kinds import DATA, STATE, STEP
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, Put
+from callboard.core.limits.permits import PAUSE_MIN_S
+from callboard.core.records import OutcomeKind
+from callboard.core.records.jobs import StateSave, StateWrite
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import KvEntry
-    from callboard.core.records import Token
+    from callboard.core.records import Outcome, Token
 
 STATE_MAX_BYTES: Final = 512 << 10
 _RESULT: Final = f"{OURS}returned"
@@ -136,6 +140,25 @@ def save(store: KvStore, run: tuple[str, Token], loaded: Loaded, data: bytes, re
         if now.version == loaded.version:
             raise StaleToken(f"job {run[0]} has been reassigned: its state is not saved")
         loaded = loaded._replace(version=now.version)  # it was re-encrypted
+
+
+def save_with_outcome(run: tuple[str, Token], loaded: Loaded, data: bytes, result: bytes) -> StateSave:
+    """Return what `save` would write for a job that is no saga, as a part of its outcome."""
+    writes = save_change(run, loaded, data, result, is_saga=False).writes
+    return StateSave(loaded.key, loaded.version, sha256(loaded.data).digest(),
+                     tuple(StateWrite(*cast("Any", write[:5])) for write in writes))
+
+
+def after_conflict(store: KvStore, outcome: Outcome) -> Outcome | None:
+    """Return the outcome to send in place of a stale one, or None if its state was not the reason."""
+    if (state := outcome.state) is None or (now := load(store, outcome.held.id, state.key)).version == state.version:
+        return None
+    if sha256(now.data).digest() == state.digest:  # it was re-encrypted
+        return outcome._replace(state=state._replace(version=now.version))
+    if outcome.kind is not OutcomeKind.COMPLETED:
+        return outcome._replace(state=None)
+    # An operator has cleared it: run again from that.
+    return outcome._replace(kind=OutcomeKind.SNOOZED, delay_s=PAUSE_MIN_S, result=None, state=None)
 
 
 def save_unfinished(store: KvStore, run: tuple[str, Token], loaded: Loaded, data: bytes) -> None:

@@ -76,7 +76,7 @@ def outcome_of(end: RunEnd, held: Held, job: TakenJob, defaults: QueueDefaults, 
         return _not_known(held, job, (unfit or b"").decode("ascii", "replace"))
     uncharged = _UNCHARGED.get(end.kind)
     if uncharged is not None:
-        return Outcome(held, uncharged, result=end.result)
+        return Outcome(held, uncharged, result=end.result, state=end.state)
     if not (job.at_most_once and job.step is Step.HANDLE):
         if end.kind is EndKind.DISPLACED:
             return Outcome(held, OutcomeKind.SNOOZED)  # it had started, so it can't just be released

@@ -4,6 +4,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from callboard.core.records import ErrorRecord, Token
+from callboard.core.records.jobs import StateSave
 
 SLOTS_MAX: Final = 1_000
 """The maximum number of slots in one pool."""
@@ -37,6 +38,7 @@ class RunEnd(NamedTuple):
         result: For COMPLETED, the return value as `result.py` encodes it; None if it is None or is not stored. For
             RAISED with arguments that don't fit this node's function, the mark of their need
             (`core/definitions/signature_compat.py`).
+        state: For COMPLETED and CANCELLED, the state to save of a job that has returned.
     """
 
     token: Token
@@ -47,6 +49,7 @@ class RunEnd(NamedTuple):
     snooze_s: float | None = None
     duration_s: float = 0.0
     result: bytes | None = None
+    state: StateSave | None = None
 
 
 class RunningJob(NamedTuple):

@@ -121,6 +121,12 @@ def jobs_with_entries(changes: Iterable[Change]) -> list[str]:
         or any(isinstance(write, Put) and write.kind in OF_A_JOB and write.line == job_id for write in change.writes)))
 
 
+def started_parents(changes: Iterable[Change]) -> list[str]:
+    """Return the running jobs that push jobs together with their own entries. Such a change is also a start mark."""
+    return [change.run[0] for change in changes
+            if change.jobs and change.run and change.run[0] in jobs_with_entries([change])]
+
+
 def named_jobs(changes: Sequence[Change]) -> list[str]:
     """Return the jobs whose state `Facts` must include."""
     moved = [move.job_id for change in changes for move in change.moves]

@@ -17,6 +17,7 @@ from callboard.core.storage.placement import ready_at_once
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
 
+    from callboard.core.kv.values import Change
     from callboard.core.records import NewJob, SessionId, Survey
 
 ASSIGNMENTS_MAX: Final = 50
@@ -95,6 +96,12 @@ def may_dispatch(jobs: Sequence[NewJob]) -> bool:
     job = jobs[-1]
     frees = job.unique is not None and job.unique_until is UniqueUntil.STARTED
     return not frees and ready_at_once(job) and len(job.body) <= BODY_MAX_BYTES
+
+
+def may_dispatch_child(changes: Sequence[Change]) -> bool:
+    """Return whether a key-value write pushes just a running job's child, which may be dispatched directly."""
+    pushes = [change for change in changes if change.jobs or change.feed_items]
+    return len(pushes) == 1 and pushes[0].run is not None and not pushes[0].feed_items and may_dispatch(pushes[0].jobs)
 
 
 def dispatch_topic(session: SessionId, pool: str) -> str:

@@ -90,7 +90,7 @@ def _counts(end: Completed) -> bool:
 
 
 def _is_plain(end: Outcome) -> bool:
-    if end.kind is not OutcomeKind.COMPLETED or end.progress is not None or split_id(end.held.id) is None:
+    if end.kind is not OutcomeKind.COMPLETED or end.progress is not None or end.state or split_id(end.held.id) is None:
         return False
     return end.result is None or 0 < len(end.result) <= SHARES_MAX_BYTES
 

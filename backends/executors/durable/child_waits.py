@@ -90,17 +90,20 @@ class Child(Checkpoint):
         self.memory.add(memory.PUSHED + self.name, self.begun.pack())
         self.is_new = False
 
-    def _link(self, last_step: str) -> None:
-        """Store the child's id before the push, so that no run pushes a second one."""
+    def _link(self, last_step: str, jobs: Sequence[NewJob]) -> bool:
+        """Store the child's id, so that no run pushes a second one. Return True if that write has pushed `jobs`."""
         own, *inherited = self.memory.boxes
         self.memory.add(memory.CHILD + self.name, self.begun.pack(),
                         put_link(Link(self.begun.child, self.job_id, self.name, [*inherited, own], last_step)))
         self._start()
+        if jobs and self.memory.write_with_jobs(memory.PUSHED + self.name, self.begun.pack(), jobs):
+            return True
+        self.memory.write()
+        return False
 
     def _start(self, *moves: Move) -> None:
         bound = self._dependent(Role.BOUND) if self._policy == "cancel" else []
         self.memory.add(memory.LIVE + self.name, pack_numbers(*self.state.context.token), *bound, *moves)
-        self.memory.write()
 
     def _dependent(self, role: Role) -> list[Put]:
         """Return the writes that make the job's end wait for this child."""
@@ -143,6 +146,7 @@ class Child(Checkpoint):
             self.memory.drop(_DISCARDED + self.name)
             self._warn_of_lost_jobs()
             self._start(Move(child, Event.REOPEN))
+            self.memory.write()
         else:
             if self._policy == "cancel":
                 self.discard(seen)

@@ -22,8 +22,11 @@ if TYPE_CHECKING:
     from callboard.core.body import Body
     from callboard.core.context import JobContext
     from callboard.core.definitions.definition import JobDefinition
+    from callboard.core.records.jobs import StateSave
 
 _SEARCHED_MAX: Final = 1_000
+_DEFERRED_MAX_BYTES: Final = 64 << 10
+"""A larger state would delay the outcomes that are stored beside it."""
 
 
 class EntityState:
@@ -32,6 +35,8 @@ class EntityState:
     Attributes:
         kept: The entries that are saved even if the job does not return.
         is_dirty: True if `save_kept` has something to write.
+        may_defer: True if the node can store the state with the job's outcome.
+        deferred: What `save` has left to the node.
     """
 
     def __init__(self, memory: StepMemory, key: str, context: JobContext, loaded: state.Loaded | None = None) -> None:
@@ -44,7 +49,8 @@ class EntityState:
         self._thread: int | None = None
         self.saved_result = self._loaded.result
         self.kept: dict[str, object] = {}
-        self.is_dirty = False
+        self.is_dirty = self.may_defer = False
+        self.deferred: StateSave | None = None
 
     def check_tenant(self, definition: JobDefinition, body: Body, tenant: str) -> None:
         """Raise PermanentError if the state is another tenant's. Otherwise a save records it as this one's."""
@@ -102,8 +108,12 @@ class EntityState:
             self.is_dirty = False
 
     def save(self, data: bytes, result: bytes | None) -> None:
-        """Store the state with the job's result. Raises StaleToken and store errors."""
+        """Store the state with the job's result, or leave that to the node. Raises StaleToken and store errors."""
         memory = self._memory
+        # Kept entries and a saga's return must be stored even if the outcome never is.
+        if self.may_defer and not (memory.is_saga or self.is_dirty) and len(data) <= _DEFERRED_MAX_BYTES:
+            self.deferred = state.save_with_outcome(memory.run, self._loaded, data, result or b"")
+            return
         try:
             state.save(store_of_jobs(), memory.run, self._loaded, data, result or b"", is_saga=memory.is_saga)
         except Conflict as error:  # an operator has cleared it: run again from that

@@ -136,6 +136,8 @@ class JobWaits:
         for wait in waits:
             try:
                 self._state.store_arguments(wait.call)
+                if self._state.context.attempt == 1 and wait.prefix == memory.CHILD:  # so that its write has this too
+                    self.reset_attempts(wait.name)
                 wait.call.in_context(wait.begin, self.seen.now_ms)
             except (StoreUnavailable, StaleToken, TimeLimitExceeded):
                 raise

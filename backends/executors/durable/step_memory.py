@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
     from callboard.core.kv.values import Ask, KvEntry, WriteResult
     from callboard.core.ports import JobStore
-    from callboard.core.records import Token
+    from callboard.core.records import NewJob, Token
 
 CLOCK_MAX_AGE_NS: Final = NS
 """The age up to which the store's time is estimated from the last call."""
@@ -314,6 +314,23 @@ class StepMemory:
                     steps = [f"its step {name!r}" for name in new if not name.startswith(OURS)] or ["its progress"]
                     raise StaleToken(f"job {self._job_id} has been reassigned: {steps[-1]} is not stored")
             self._keep(new, also)
+
+    def write_with_jobs(self, name: str, data: bytes, jobs: Sequence[NewJob]) -> bool:
+        """Push jobs, and store all new entries and this one, in one change. Return False if nothing was written."""
+        if self.stream is not None:
+            self.stream.flush()
+        with self._write_lock:
+            with self._lock:
+                new, also = dict(self._new), list(self._with)
+            if any(isinstance(one, Move) for one in also) or any(map(_is_large, new, new.values())):
+                return False
+            write = self._page_write(new | {name: data}, also)
+            change, unwatched = write.changes
+            if self._take_written(write, self._commit([change._replace(jobs=jobs), unwatched])) is None:
+                return False
+            self._keep(new, also)
+            self._keep({name: data}, ())
+            return True
 
     def begin_write(self, locks: ExitStack) -> PageWrite | None:
         """Prepare a write that may share a store call, and lock until `end_write`. Return None if it needs `write`."""

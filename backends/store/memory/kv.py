@@ -16,9 +16,11 @@ from callboard.core.kv.rules import (
     holds,
     moves_of,
     named_jobs,
+    started_parents,
     writes_of,
 )
 from callboard.core.kv.values import AckChanges, Found, KvEntry, WriteResult
+from callboard.core.leader.direct_dispatch import may_dispatch_child
 from callboard.core.records import JobState
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.placement import Spot
@@ -81,7 +83,9 @@ class KvOperations(MemoryBase):
         if jobs := [job for change in changes for job in change.jobs]:
             if any(change.fresh for change in changes) and any(table.is_known(job.id) for job in jobs):
                 raise refusals.not_fresh()
-            self._write(table, jobs, now_ms)
+            self._write(table, jobs, now_ms, dispatches=may_dispatch_child(changes))
+            for row in (table.by_id[job_id] for job_id in started_parents(changes)):
+                row.started_ms = row.started_ms or now_ms
 
     def _move(self, table: Table, changes: Sequence[Change], facts: Facts) -> int:
         """Apply the job moves, and return how many jobs became ready."""

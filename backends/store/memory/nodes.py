@@ -8,8 +8,8 @@ from callboard.backends.store import refusals
 from callboard.core.execution.prefetch import ByteBudget
 from callboard.core.execution.run_entries import put_progress
 from callboard.core.execution.slots import DESIRED, EVERY_NODE, overrides_of
-from callboard.core.kv.kinds import PROGRESS
-from callboard.core.kv.values import ByIds
+from callboard.core.kv.kinds import PROGRESS, STATE
+from callboard.core.kv.values import ABSENT, ByIds, Put
 from callboard.core.leader.direct_dispatch import dispatch_topic
 from callboard.core.leader.unroutable import pack_known
 from callboard.core.lifecycle import HELD, Event, event_of
@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 
     from callboard.core.ports import Subscription
     from callboard.core.records import Completed, NodeInfo, Outcome, PoolReport, TakenJob
+    from callboard.core.records.jobs import StateSave
 
     from .rows import JobRow
     from .table import Table
@@ -136,7 +137,7 @@ class NodeOperations(MemoryBase):
             quarantined: list[str] = []
             for outcome in outcomes_in(outcomes):
                 row = table.rows.get(outcome.held.ref)
-                if row is not None and _may_end(row, outcome):
+                if row is not None and _may_end(row, outcome) and (not outcome.state or _save(table, outcome.state)):
                     if _apply(table, row, outcome, now_ms) is Event.QUARANTINE:
                         quarantined.append(row.job.id)
                 elif row is None or not _has_ended(row, outcome):
@@ -183,6 +184,19 @@ def _may_end(row: JobRow, outcome: Outcome) -> bool:
     if outcome.kind is OutcomeKind.HANDED_BACK:
         return row.state in HELD
     return row.state is JobState.RUNNING
+
+
+def _save(table: Table, state: StateSave) -> bool:
+    """Write a state, unless it has another version than the job read."""
+    entry = table.entries.of_kind(STATE).get(state.key)
+    if state.version != (ABSENT if entry is None else entry.version):
+        return False
+    for write in state.writes:
+        if write.data is None:
+            table.entries.drop(write.kind, write.id)
+        else:
+            table.entries.write(Put(*write), 0)
+    return True
 
 
 def _has_ended(row: JobRow, outcome: Outcome) -> bool:

@@ -66,13 +66,14 @@ def locked(row: AssignmentRow) -> Locked:
 
 
 def is_completion(outcome: Outcome) -> bool:
-    """Return True if the job has completed, and has no progress to store."""
-    return outcome.kind is OutcomeKind.COMPLETED and outcome.progress is None
+    """Return True if the job has completed, and has no progress or state to store."""
+    return outcome.kind is OutcomeKind.COMPLETED and outcome.progress is None and outcome.state is None
 
 
 def is_plain_end(outcome: Outcome) -> bool:
     """Return True if the outcome needs only a row in `ends`, provided its assignment is plain."""
-    return outcome.kind is OutcomeKind.COMPLETED and outcome.progress is None and MEMBER not in outcome.held.id
+    return (outcome.kind is OutcomeKind.COMPLETED and outcome.progress is None and outcome.state is None
+            and MEMBER not in outcome.held.id)
 
 
 def count_completed(tx: Tx, session: SessionId, jobs: Mapping[str, int]) -> None:

@@ -8,7 +8,7 @@ import pytest
 from durable_rig import Days
 
 import callboard
-from callboard.backends.executors.durable import child_waits, step_memory
+from callboard.backends.executors.durable import child_waits, run_state, step_memory
 from callboard.backends.executors.stop_signal import NodeStopSignal
 from callboard.core.execution import slot_wait
 from callboard.core.execution.result import RESULT_MAX_BYTES
@@ -177,3 +177,24 @@ def test_any_later_run_reads_its_steps(days, kind):
     else:
         days.finish(outcome._replace(kind=kind))
     assert (days.work(60), days.rig.state(job_id), DONE) == (1, JobState.COMPLETED, ["a"])
+
+
+@pytest.mark.parametrize("lost", ["nothing", "request", "reply"])
+def test_one_write_links_and_pushes_a_child_once(rig, node, monkeypatch, lost):
+    engine, pushed, apply_changes = Days(rig), [], rig.store.apply_changes
+
+    def recording(changes, *args, **options):
+        pushed.append(len(changes[0].jobs))
+        fault = lost if len(pushed) == 1 else "nothing"
+        written = None if fault == "request" else apply_changes(changes, *args, **options)
+        if fault != "nothing":
+            raise callboard.StoreUnavailable("no answer")
+        return written
+
+    node.meanwhile = lambda: run_next(engine)
+    job_id = engine.queue.push(parent.bind("plain", {}))
+    monkeypatch.setattr(rig.store, "apply_changes", recording)
+    monkeypatch.setattr(run_state, "_PAUSE_S", 0.0)
+    assert run_next(engine) is OutcomeKind.COMPLETED
+    assert pushed == [2, 0] or lost != "nothing"
+    assert (engine.work(), engine.result(job_id), len(engine.queue.children(job_id))) == (0, {"n": [1]}, 1)

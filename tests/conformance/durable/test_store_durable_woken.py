@@ -11,8 +11,8 @@ from storekit import BOOM, ids
 import callboard
 from callboard.actors.commands import execute
 from callboard.core.error_record import decode_error
-from callboard.core.kv.kinds import PROGRESS
-from callboard.core.kv.values import Change, Put
+from callboard.core.kv.kinds import PROGRESS, WAKES
+from callboard.core.kv.values import Change, InList, Put
 from callboard.core.messages import CancelJob
 from callboard.core.monitoring.history import timeline
 from callboard.core.monitoring.waits import read_waits
@@ -206,3 +206,13 @@ def test_an_expired_job_says_whether_it_had_run(rig: Rig, kind, ran):
 def test_cancelled_sleeper_is_not_reported_as_never_started(rig: Rig):
     woken_at_30_percent(rig)
     assert "start" not in execute(rig.store, CancelJob("a")).text
+
+
+@pytest.mark.parametrize("options", [{"serial": "k"}, {"limit": "k"}, {"tenant": "acme"}], ids=min)
+def test_sender_queues_a_sleeper_with_keys_without_a_request_to_the_leader(rig: Rig, options):
+    engine = Days(rig)
+    job_id = engine.queue.push(waits.bind("event"), **options)
+    engine.work()
+    assert engine.queue.send(job_id, "go")
+    assert (rig.store.read_entries([InList(WAKES)]).entries[0], engine.take()) == ((), None)
+    assert (engine.work(), engine.queue.job(job_id).state) == (1, "completed")

@@ -191,7 +191,8 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
                ""),
         sees("a push carries an order out")),
     "what an order gave to a special job's node is not noted": (
-        in_lua("push", "if STORE[Store.tracked_since] then put('ZADD', P .. 'changed', WRITES + 1, to.session) end",
+        in_lua("insert_or_dispatch",
+               "if STORE[Store.tracked_since] then put('ZADD', P .. 'changed', WRITES + 1, to.session) end",
                ""),
         sees("a push of more than the usual carries an order out")),
     "how many live is not told": (
