@@ -65,6 +65,7 @@ process_start: Final = _own.process_start
 resident_bytes: Final = _own.resident_bytes
 limit_own_memory: Final = _own.limit_own_memory
 limit_malloc_arenas: Final = _own.limit_malloc_arenas
+trim_heap: Final = _own.trim_heap
 signal_self: Final = _family.signal_self
 outlast_console: Final = _family.outlast_console
 fence: Final[Callable[[], object] | None] = _own.FENCE

@@ -13,7 +13,7 @@ import socket
 import sys
 import time
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 assert sys.platform == "linux"  # noqa: S101 - for type checkers
@@ -221,7 +221,18 @@ def limit_malloc_arenas() -> None:
 
     By default there are eight for each core. Each keeps what it once needed, so memory rises for hours.
     """
+    if "MALLOC_ARENA_MAX" not in os.environ and (mallopt := _glibc_function("mallopt")):
+        mallopt(_M_ARENA_MAX, 1)
+
+
+def trim_heap() -> None:
+    """Return the free pages of glibc's heap to the system. By itself it returns only those at the heap's end."""
+    if malloc_trim := _glibc_function("malloc_trim"):
+        malloc_trim(0)
+
+
+@cache
+def _glibc_function(name: str) -> Callable[..., int] | None:
     import ctypes  # noqa: PLC0415 - a program that only pushes needs none
 
-    if "MALLOC_ARENA_MAX" not in os.environ and (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)):
-        mallopt(_M_ARENA_MAX, 1)
+    return getattr(ctypes.CDLL(None), name, None)

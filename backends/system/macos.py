@@ -109,3 +109,7 @@ def new_memory(size: int) -> int:
 
 def limit_malloc_arenas() -> None:
     """Do nothing: only glibc has such arenas."""
+
+
+def trim_heap() -> None:
+    """Do nothing: only glibc has to be asked."""

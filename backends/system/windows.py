@@ -265,3 +265,7 @@ def reader_left(error: OSError) -> bool:
 
 def limit_malloc_arenas() -> None:
     """Do nothing: only glibc has such arenas."""
+
+
+def trim_heap() -> None:
+    """Do nothing: only glibc has to be asked."""

@@ -30,6 +30,7 @@ from zoneinfo import ZoneInfo, available_timezones
 
 from cronsim import CronSim, CronSimError
 
+from callboard.core.caches import WorkingSet
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import InvalidSchedule
 
@@ -180,7 +181,6 @@ def zone(timezone: str) -> tzinfo:
                               "or 'UTC'", cause=error) from error
 
 
-@lru_cache(maxsize=_CACHED_MAX)
 def next_after(cron: CronExpression, after_ms: int) -> int | None:
     """Return the first tick after a time (milliseconds since 1970), or None if there is none within 50 years.
 
@@ -189,6 +189,11 @@ def next_after(cron: CronExpression, after_ms: int) -> int | None:
     Raises:
         InvalidSchedule: The value was not made by `parse` and is wrong.
     """
+    return _NEXT_TICKS.get((cron, after_ms))
+
+
+def _search(query: tuple[CronExpression, int]) -> int | None:
+    cron, after_ms = query
     if not 0 <= after_ms <= _LATEST_MS:
         return None
     if period_ms := _period_s(cron.line) * 1000:
@@ -203,6 +208,9 @@ def next_after(cron: CronExpression, after_ms: int) -> int | None:
     except CronSimError as error:
         raise InvalidSchedule(f"cron expression {cron.line!r} can't be read: {_reason(error)}", cause=error) from error
     return None
+
+
+_NEXT_TICKS: Final = WorkingSet(_search, _CACHED_MAX)
 
 
 def ticks_between(cron: CronExpression, last_ms: int, now_ms: int, limit: int) -> tuple[int, ...]:

@@ -4,6 +4,7 @@ import argparse
 import itertools
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -25,6 +26,8 @@ import callboard
 
 SLOTS = 3
 RETENTION_S = 90
+LEASE_TTL_S = 20
+"""Long enough that a busy machine does not end the term of the leader that is measured."""
 SAMPLES = 120
 GROWTH_MINUTES_MIN = 30
 RESTARTS = {2: (True, signal.SIGTERM), 4: (True, signal.SIGKILL), SAMPLES: (True, signal.SIGKILL),
@@ -50,7 +53,7 @@ class Nodes:
     def _start(self):
         name = f"v{next(self._versions)}"
         command = [sys.executable, "-m", "callboard", "node", "--app", "soak_app", "--queue", f"default:{SLOTS}",
-                   "--node-id", name, "--app-version", name, "--log-level", "warning"]
+                   "--node-id", name, "--app-version", name, "--log-level", "warning", "--lease-ttl", str(LEASE_TTL_S)]
         env = os.environ | {"CALLBOARD_STORE": self._url, "SHOP_DATABASE": self._url}
         with (self._folder / "nodes.log").open("a") as log:
             self._processes[name] = subprocess.Popen(command, cwd=self._folder, stdout=log, stderr=log, env=env)
@@ -64,8 +67,9 @@ class Nodes:
         return eventually(find, WAIT_S, "a node leads")
 
     def leader_mb(self):
-        resident_pages = Path(f"/proc/{self._processes[self._leader()].pid}/statm").read_text().split()[1]
-        return int(resident_pages) * os.sysconf("SC_PAGE_SIZE") / 1e6
+        """Return its anonymous memory. Pages of libraries come and go with the machine's other work."""
+        status = Path(f"/proc/{self._processes[self._leader()].pid}/status").read_text()
+        return sum(map(int, re.findall(r"^(?:RssAnon|RssShmem|VmSwap):\s*(\d+)", status, re.MULTILINE))) * 1024 / 1e6
 
     def restart(self, of_leader, how):
         leader = self._leader()
