@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import threading
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import DISPATCHER
@@ -11,6 +12,7 @@ from callboard.core.durable import approvals
 from callboard.core.durable.state_expiry import ASK_CURSOR, expire_states
 from callboard.core.errors import QueueError, in_words
 from callboard.core.execution import large_results
+from callboard.core.execution.file_owners import renew_marker
 from callboard.core.execution.large_results import files_of
 from callboard.core.kv.kinds import KINDS
 from callboard.core.kv.values import Change, Sweep
@@ -23,7 +25,7 @@ from callboard.core.storage.stored_retention import ASK_RULES, check_pruned, set
 from callboard.core.storage.unused_queues import drop_unused
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from callboard.actors.base import Parts
     from callboard.core.kv.values import KvEntry
@@ -32,11 +34,11 @@ if TYPE_CHECKING:
 _FIRST: Final = 20
 """Job batches in the first tag sweep. Each has up to 500 jobs."""
 _RESTS: Final = 4
-"""The pause after a tag sweep, as a multiple of its duration."""
+"""The pause after a page of a sweep, as a multiple of its duration."""
 _REST_MIN_S: Final = 0.05
 CHECK_S: Final = 60.0
-"""Interval between checks for expired large results while there are few."""
-_MORE_S: Final = 0.2
+"""Interval between routine checks."""
+_FILES_BUSY_S: Final = 1.0
 _WARN_AGAIN_S: Final = 900.0
 _QUEUES_S: Final = 3_600.0
 """Interval between checks for unused queues."""
@@ -46,71 +48,89 @@ _AGED_S: Final = 3_600.0
 """Interval between sweeps of the entries that end by age."""
 
 
+class SweepPacer:
+    """The pace of a sweep: a page in each interval, and further ones with short pauses while its budget allows."""
+
+    def __init__(self, parts: Parts, interval_s: float) -> None:
+        """Schedule the first page."""
+        self._clock, self._interval_s = parts.clock, interval_s
+        self._at_s, self._goes_on = parts.clock.boot_s() + interval_s, False
+        self.budget = SweepBudget()
+
+    def run(self, sweep_page: Callable[[], tuple[bool, bool]]) -> float:
+        """Sweep a page if due. Return the seconds until the next, or infinity if done. Store errors propagate.
+
+        `sweep_page` returns whether more entries are due, and whether it has removed any.
+        """
+        if (began_s := self._clock.boot_s()) < self._at_s:
+            return self._at_s - began_s if self._goes_on else math.inf
+        self._at_s, self._goes_on = began_s + self._interval_s, False  # also applies after a failure
+        more, removed = sweep_page()
+        if not self.budget.goes_on(more=more, removed=removed):
+            return math.inf
+        now_s = self._clock.boot_s()
+        pause_s = max(_REST_MIN_S, _RESTS * (now_s - began_s))
+        self._at_s, self._goes_on = now_s + pause_s, True
+        return pause_s
+
+
 class TagSweep:
-    """The tag index cleaner, which makes no store call until `due`. Used only by its Dispatcher's thread."""
+    """The tag index cleaner. The pruner calls it only while a batch is due."""
 
     def __init__(self, parts: Parts) -> None:
-        """Start with nothing due."""
-        self._parts = parts
-        self.budget = SweepBudget()
-        self._batches = 0
-        self._at_s = 0.0
-
-    def due(self) -> None:
-        """Request a sweep, because a batch is due."""
-        self._batches = self._batches or _FIRST
+        """Start with a small page."""
+        self._parts, self._batches = parts, _FIRST
+        self.pacer = SweepPacer(parts, 0.0)
 
     def remove(self, epoch: Epoch, retention_s: float) -> float:
-        """Sweep once if due, and return the seconds until the next sweep, or infinity. Store errors propagate."""
-        if not self._batches:
-            return math.inf
-        began_s = self._parts.clock.boot_s()
-        if began_s < self._at_s:
-            return self._at_s - began_s
-        batches, self._batches = self._batches, 0  # after a failure, wait for the next `due`
-        batches, removed = tags.sweep(self._parts.store, epoch, batches, retention_s)
-        self._batches = batches if self.budget.goes_on(more=batches > 0, removed=removed) else 0
-        now_s = self._parts.clock.boot_s()
-        self._at_s = now_s + max(_REST_MIN_S, _RESTS * (now_s - began_s))
-        return self._at_s - now_s if self._batches else math.inf
+        """See `SweepPacer.run`."""
+        batches = self._batches
+
+        def sweep_page() -> tuple[bool, bool]:
+            nonlocal batches
+            batches, removed = tags.sweep(self._parts.store, epoch, batches, retention_s)
+            return batches > 0, removed
+
+        self._batches = _FIRST  # unless this sweep goes on
+        if (pause_s := self.pacer.run(sweep_page)) < math.inf:
+            self._batches = batches
+        return pause_s
 
 
 class LargeResults:
-    """The cleaner of expired large results. Used only by its Dispatcher's thread.
-
-    Another thread deletes the files, so that no job waits for a slow bucket.
-    """
+    """The cleaner of expired large results. Another thread handles the files, so no job waits for a slow bucket."""
 
     def __init__(self, parts: Parts) -> None:
         """Schedule the first check."""
         self._parts = parts
-        self._check_at_s = parts.clock.boot_s() + CHECK_S
-        self.budget = SweepBudget()
+        self.pacer = SweepPacer(parts, CHECK_S)
         self._removing: threading.Thread | None = None
+        self._renew_at_s = -math.inf
 
     def remove(self, epoch: Epoch, retention_s: float = large_results.LATER_MS / 1000) -> float:
-        """Remove a batch if due. Return the seconds until the next, or infinity if done. Store errors propagate."""
-        now_s = self._parts.clock.boot_s()
-        if now_s < self._check_at_s:
-            return math.inf
+        """See `SweepPacer.run`."""
         if self._removing is not None and self._removing.is_alive():
-            return 5 * _MORE_S
-        self._check_at_s = now_s + CHECK_S  # also applies after a failure
+            return _FILES_BUSY_S
+        return self.pacer.run(partial(self._sweep_page, epoch, retention_s))
+
+    def _sweep_page(self, epoch: Epoch, retention_s: float) -> tuple[bool, bool]:
         over, more, removed = large_results.prune_due(self._parts.store, epoch, retention_s)
-        if over:
+        if over or files_of(self._parts.store) is not None:
             self._removing = threading.Thread(target=self._remove_files, args=(over,), name="large-results",
                                               daemon=True)
             self._removing.start()
-        if not self.budget.goes_on(more=more, removed=removed):
-            return math.inf
-        self._check_at_s = now_s
-        return _MORE_S
+        return more, removed
 
     def _remove_files(self, over: Sequence[large_results.Over]) -> None:
         store, why = self._parts.store, "this node has no CALLBOARD_RESULTS"
         try:
             if (files := files_of(store)) is not None:
-                large_results.remove_files(store, files, over)
+                try:
+                    large_results.remove_files(store, files, over)
+                finally:
+                    if (now_s := self._parts.clock.boot_s()) >= self._renew_at_s:
+                        self._renew_at_s = now_s + CHECK_S / 2
+                        renew_marker(store, files, in_use=large_results.in_use(store))
                 return
         except QueueError as error:
             why = in_words(error)
@@ -172,25 +192,6 @@ class StoreWatch:
             self._parts.store.apply_changes([lag_change(None)], epoch)
 
 
-class ApprovalSweep:
-    """The cleaner of the list of approvals. It checks a page a minute, and more only while it finds ended jobs."""
-
-    def __init__(self, parts: Parts) -> None:
-        """Schedule the first sweep."""
-        self._parts, self._position = parts, 0
-        self._at_s = parts.clock.boot_s() + CHECK_S
-
-    def remove(self, epoch: Epoch) -> float:
-        """Sweep a page if due. Return the seconds until the next, or infinity if done. Store errors propagate."""
-        if (now_s := self._parts.clock.boot_s()) < self._at_s:
-            return math.inf
-        self._at_s = now_s + CHECK_S  # also applies after a failure
-        self._position, more = approvals.sweep(self._parts.store, epoch, self._position)
-        if more:
-            self._at_s = now_s
-        return _MORE_S if more else math.inf
-
-
 class Pruner:
     """The pruner of finished jobs. Used only by its Dispatcher's thread."""
 
@@ -200,7 +201,7 @@ class Pruner:
         self._most = batch_size.FIRST
         self._pruned = 0
         self._logged_s = 0.0
-        self._approvals = ApprovalSweep(parts)
+        self._approvals, self._approvals_position = SweepPacer(parts, CHECK_S), 0
         self._tags = TagSweep(parts)
         self._large = LargeResults(parts)
         self._scan = PruneScan()
@@ -217,12 +218,16 @@ class Pruner:
         self._watch.check(epoch, lag, found.now_ms, scan.settings.unreadable)
         if (jobs_s := self._prune_jobs(epoch)) == math.inf:
             self._watch.caught_up(epoch, lag)
-        if tags.is_due(first_tags, found.now_ms, retention_s):
-            self._tags.due()
+        tags_due = tags.is_due(first_tags, found.now_ms, retention_s)
         self._aged.remove(epoch)
         return min(self._parts.config.prune_s, retention_s / 2, jobs_s,
                    self._expire_states(epoch, cursor, found.now_ms), self._large.remove(epoch, retention_s),
-                   self._tags.remove(epoch, retention_s), self._approvals.remove(epoch))
+                   self._tags.remove(epoch, retention_s) if tags_due else math.inf,
+                   self._approvals.run(partial(self._sweep_approvals, epoch)))
+
+    def _sweep_approvals(self, epoch: Epoch) -> tuple[bool, bool]:
+        self._approvals_position, removed = approvals.sweep(self._parts.store, epoch, self._approvals_position)
+        return self._approvals_position != 0, removed
 
     def _prune_jobs(self, epoch: Epoch) -> float:
         """Prune a batch, and a second one if no pause is due: a round between two may assign more than one removes."""
@@ -240,8 +245,8 @@ class Pruner:
         now_s, more = clock.boot_s(), scan.more or went >= most
         self._most = batch_size.next_size(most, went, now_s - started_s, config.lease_ttl_s, config.assign_batch_max)
         self._pruned += went
-        self._tags.budget.pruned(went)
-        self._large.budget.pruned(went)
+        self._tags.pacer.budget.pruned(went)
+        self._large.pacer.budget.pruned(went)
         if self._pruned and (not more or now_s - self._logged_s >= config.prune_s):
             self._parts.emit(DISPATCHER, "dispatcher.pruned", jobs=self._pruned)
             self._pruned, self._logged_s = 0, now_s

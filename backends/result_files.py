@@ -1,4 +1,4 @@
-"""Large results as files, in a folder or at an fsspec address: `core.execution.large_results.ResultFiles`."""
+"""Large results as files, in a folder or at an fsspec address: `core.execution.file_owners.ResultFiles`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from callboard.core.execution.result import is_name
 if TYPE_CHECKING:
     from collections.abc import Generator
 
-    from callboard.core.execution.large_results import ResultFiles
+    from callboard.core.execution.file_owners import ResultFiles
 
 _SUFFIX: Final = ".result"
 

@@ -75,7 +75,7 @@ def copy(target_url: str | None, *, as_json: bool, **flags: Any) -> None:
 @setting_options("store")
 @json_option
 def adopt_files(*, yes: bool, as_json: bool, **flags: Any) -> None:
-    """Let a store that has moved delete its result files. It wrote them to CALLBOARD_RESULTS under its old address.
+    """Let a store that has moved delete its result files. A store that was restored from a backup needs this too.
 
     \b
       callboard adopt-files --store postgresql://db.example.com/shop

@@ -178,9 +178,9 @@ def _is_answered_at(box: str, wait: Asked, boxes: Sequence[str], events: Mapping
 
 
 def sweep(store: JobStore, epoch: Epoch, first: int) -> tuple[int, bool]:
-    """Take the ended jobs of one page off the list. Return the next position, and whether to go on there at once."""
+    """Take the ended jobs of one page off the list. Return the next position or 0, and whether there were any."""
     entries, after = index_page(store, None, first, SWEEP_MAX)
     live = set(_of_live_jobs(store, entries))
     if ended := [Change(drops(one.id), [Expect(APPROVAL, one.id, one.version)]) for one in entries if one not in live]:
         store.apply_changes(ended, epoch)
-    return after or 0, bool(ended and after)
+    return after or 0, bool(ended)

@@ -76,7 +76,7 @@ class Erasure:
         if self._files and files_of(self._store) is None:
             raise UsageError(f"{len(self._files):,} result(s) are in files, so nothing was erased: set "
                              "CALLBOARD_RESULTS as on the nodes")
-        if (files := files_of(self._store)) and foreign_files(self._store, files.owner, [*self._files]):
+        if (files := files_of(self._store)) and foreign_files(self._store, files, [*self._files]):
             raise UsageError(f"nothing was erased: {FOREIGN}")
         self._polls, busy, kept = round(timeout_s / _POLL_S), set[str](), set[str]()
         for _ in range(_ROUNDS_MAX):

@@ -10,12 +10,13 @@ Each result and each step of a job has one name through all attempts, so a later
 from __future__ import annotations
 
 from hashlib import sha256
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from callboard.core.codec import decode, encode
 from callboard.core.durable.children import parent_of
 from callboard.core.errors import CodecError, Conflict, PayloadTooLarge, ResultLost, StaleToken
 from callboard.core.execution.file_owners import FOREIGN, foreign_files
+from callboard.core.execution.file_owners import ResultFiles as ResultFiles  # noqa: PLC0414 - re-exported
 from callboard.core.execution.result import LARGE_MAX_BYTES, Reference, is_name, reference_in
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ByIds, Change, Drop, Expect, InList, Put, Sweep
@@ -49,27 +50,6 @@ _FILE: Final = "large result"
 LATER_MS: Final = 3_600_000
 """The interval between checks whether a job or workflow still exists."""
 CHECKS_MAX: Final = 100
-
-
-class ResultFiles(Protocol):
-    """The storage that CALLBOARD_RESULTS names. File names are 32 hex digits. Each method may raise Unavailable."""
-
-    owner: str
-    """See `file_owners.owner_at`."""
-
-    def new_name(self) -> str:
-        """Return a file name that begins with `owner`, and is unique across all stores."""
-        ...
-
-    def write(self, name: str, data: bytes) -> None:
-        """Write a file durably."""
-
-    def read(self, name: str, max_bytes: int) -> bytes | None:
-        """Return up to `max_bytes` of a file, or None if it does not exist."""
-        ...
-
-    def remove(self, name: str) -> None:
-        """Delete a file if it exists."""
 
 
 class Kept(NamedTuple):
@@ -163,7 +143,7 @@ def _put_file(store: KvStore, run: _Writer, name: str, kept: Kept, data: bytes, 
                                   f"{_SEALED_MAX_BYTES:,}; store the data elsewhere and return where")
         data = sealing.seal(data, _FILE, new)
     _write(store, run, kept, [_put_kept(name, kept._replace(files=[*before, new]))])
-    foreign = foreign_files(store, files.owner, before)
+    foreign = foreign_files(store, files, before)
     for old in {*before}.difference(foreign):
         files.remove(old)
     files.write(new, data)
@@ -273,6 +253,11 @@ def result_stays_ms(record: JobRecord | None, now_ms: int) -> int:
     return LATER_MS if record.state in LIVE else 0  # its node may yet report the run that wrote it
 
 
+def in_use(store: KvStore) -> bool:
+    """Return True if the store may refer to a result file."""
+    return bool(store.read_entries([InList(LARGE, limit=1)]).entries[0])
+
+
 def prune_due(store: JobStore, epoch: Epoch, retention_s: float = LATER_MS / 1000) -> Cleanup:
     """Process the first due entries, and delete expired parts. Raises as `LeaderStore` operations do."""
     found = store.read_entries([InList(LARGE, limit=CHECKS_MAX, last=None)], epoch)
@@ -327,8 +312,10 @@ def remove_files(store: JobStore, files: ResultFiles, over: Sequence[Over]) -> N
         Conflict: Some files are another store's. They stay with their entries, and the others are deleted.
         Unavailable: The store or the files can't be reached.
     """
+    if not over:
+        return
     names = [name for one in over for name in one.files]
-    foreign = set(foreign_files(store, files.owner, names))
+    foreign = set(foreign_files(store, files, names))
     for name in {*names} - foreign:
         files.remove(name)
     store.apply_changes([Change([Drop(LARGE, one.entry_id)], [Expect(LARGE, one.entry_id, one.version)])

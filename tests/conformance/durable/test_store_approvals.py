@@ -82,7 +82,7 @@ def test_ended_jobs_and_reused_ids_are_not_listed_and_are_swept(cluster, rig, mo
     monkeypatch.setattr(approvals, "SWEEP_MAX", 1)
     pruner = Pruner(SimpleNamespace(store=rig.store, clock=rig.clock, config=NodeConfig("n", ()),
                                     emit=lambda *_, **__: None))
-    for after_s, entries in ((CHECK_S + 1, 4), (0, 4), (0, 4), (CHECK_S + 1, 2)):  # a page of live jobs ends a sweep
+    for after_s, entries in ((CHECK_S + 1, 4), (1, 4), (1, 4), (CHECK_S + 1, 2)):  # a page of live jobs ends a sweep
         rig.clock.advance(after_s)
         pruner.prune(rig.epoch)
         assert indexed(rig) == entries

@@ -211,7 +211,6 @@ def test_tag_sweep_stops_at_jobs_that_stay_and_goes_on_while_it_removes_some(rig
 
     def overdue_after_sweep() -> int:
         rig.clock.advance(DAY_S)
-        sweep.due()
         while sweep.remove(rig.epoch, DAY_S) < 1:
             rig.clock.advance(1)
         return len(rig.store.read_entries([InList(TAGGED, last=None)]).entries[0])
@@ -219,7 +218,7 @@ def test_tag_sweep_stops_at_jobs_that_stay_and_goes_on_while_it_removes_some(rig
     for _ in range(50):
         cluster.queue.push(work.bind(), tags=["customer"])
     assert overdue_after_sweep() == 30
-    sweep.budget.pruned(1)
+    sweep.pacer.budget.pruned(1)
     assert (overdue_after_sweep(), overdue_after_sweep()) == (0, 30)
     cluster.purge("q")
     assert overdue_after_sweep() == 0

@@ -19,9 +19,9 @@ from callboard.core.codec import encode
 from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure
 from callboard.core.errors import CodecError, InvalidArgument, UsageError
-from callboard.core.execution.file_owners import adopt_files, foreign_files, owner_at
+from callboard.core.execution.file_owners import FILE_OWNERS, adopt_files, foreign_files, owner_at
 from callboard.core.execution.large_results import LARGE, files_of, kept_in, whole
-from callboard.core.kv.values import Change, KvEntry, Put
+from callboard.core.kv.values import Change, InList, KvEntry, Put
 from callboard.stores import open_store
 
 NAME = "0123456789abcdef" * 2
@@ -77,6 +77,10 @@ def test_a_reference_asks_for_no_more_parts_than_there_can_be():
         whole(None, encode([2, NAME, 1 << 40, b"", False]))
 
 
+def results_in(folder):
+    return [file for file in folder.iterdir() if file.read_bytes() != b"marker"]
+
+
 def leader_of(store, message):
     epoch = store.engine._epoch
     large = LargeResults(SimpleNamespace(store=store, clock=store.clock,
@@ -112,7 +116,7 @@ def test_the_leader_goes_on_soon_while_there_are_more():
     queue.store.apply_changes([Change([Put(LARGE, str(n), encode(["gone", True, 70_000, []])) for n in range(150)])])
     remove = leader_of(queue.store, [])
     assert remove(CHECK_S) < 1
-    assert remove(0) == math.inf
+    assert remove(1) == math.inf
     assert queue.store.read_entries([], lengths_of=LARGE).lengths == {}
 
 
@@ -137,19 +141,40 @@ def test_a_copy_deletes_only_its_own_files_until_it_adopts_the_others(tmp_path):
         testing.drain(queue)
     remove = leader_of(queue.store, events)
     remove(CHECK_S)
-    assert [file.name.startswith(files["original"].owner) for file in tmp_path.iterdir()] == [True]
+    assert [file.name.startswith(files["original"].owner) for file in results_in(tmp_path)] == [True]
     assert events == ["dispatcher.files_stay"]
     for adopter, left in (("original", 1), ("copy", 0)):
         adopt_files(queue.store, files[adopter].owner)
         remove(3_600)
-        assert len(list(tmp_path.iterdir())) == left
+        assert len(results_in(tmp_path)) == left
+    assert list(tmp_path.iterdir()) == []
 
 
-def test_files_of_1_0_0_are_foreign_once_any_store_has_adopted_them():
+def test_backup_at_the_same_address_deletes_no_file_once_the_original_has_gone_on(tmp_path):
+    original, copy, events = testing.memory_queue(), testing.memory_queue(), []
+    original.push(much.bind(), result_ttl=86_400)
+    for queue in (original, copy):
+        queue.store.result_files = result_files(str(tmp_path), "localhost")
+        testing.drain(queue)
+    in_original, in_copy = leader_of(original.store, events), leader_of(copy.store, events)
+    in_original(CHECK_S)
+    for kind in (LARGE, FILE_OWNERS):  # a backup in which the job was then purged
+        (entries,) = original.store.read_entries([InList(kind)]).entries
+        copy.store.apply_changes([Change([Put(kind, one.id, one.data) for one in entries])])
+    in_original(CHECK_S)
+    before = set(tmp_path.iterdir())
+    in_copy(CHECK_S)
+    assert (set(tmp_path.iterdir()), len(before), events) == (before, 2, ["dispatcher.files_stay"])
+    adopt_files(copy.store, owner_at("localhost"))
+    in_copy(3_600)
+    assert results_in(tmp_path) == []
+
+
+def test_files_of_1_0_0_are_foreign_once_any_store_has_adopted_them(tmp_path):
     store, names = testing.memory_queue().store, ["0" * 32]
-    assert foreign_files(store, owner_at("copy"), names) == []
+    assert foreign_files(store, result_files(str(tmp_path), "copy"), names) == []
     adopt_files(store, owner_at("original"))
-    assert foreign_files(store, owner_at("copy"), names) == names
+    assert foreign_files(store, result_files(str(tmp_path), "copy"), names) == names
 
 
 def test_a_location_ignores_the_login_but_not_the_database():
