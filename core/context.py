@@ -365,6 +365,32 @@ class JobContext(NamedTuple):
         """
         await self._steps().aemit(value)
 
+    def publish(self, name: str, value: object) -> None:
+        """Set a value that `queue.query` reads while the job runs or sleeps, and after its end. It does not block.
+
+        The value is stored before the job's next new step or wait, or when it returns. If the run raises or is stopped
+        before that, readers keep the earlier value.
+
+        Args:
+            name: 1 to 200 printable characters. A job can have 1,000 names, and set each any number of times.
+            value: Plain data of up to 64 KiB. It is copied now.
+
+        Raises:
+            PermanentError: This is called within a step, or the job has too many names.
+            InvalidArgument: The name is invalid, or the value is not plain data or is too large.
+
+        Example:
+            >>> @callboard.job
+            ... def deliver() -> None:
+            ...     callboard.current_job().publish("status", "on its way")
+            ...     callboard.current_job().receive("signed")
+            >>> job_id = queue.push(deliver.bind())
+            >>> _ = callboard.testing.drain(queue)
+            >>> queue.query(job_id, "status")
+            'on its way'
+        """
+        self._steps().publish(name, value)
+
     @property
     def state(self) -> dict[str, Any]:
         """The dict that the jobs of this job's `serial` key share. It is saved once, after the job's hooks.

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from callboard.core.checks import did_you_mean, text
 from callboard.core.durable import approvals
 from callboard.core.durable.events import event_id
+from callboard.core.durable.published import drop_values
 from callboard.core.errors import Conflict, NotFound
 from callboard.core.execution import memory
 from callboard.core.kv.kinds import AWAITS, EVENT
@@ -78,12 +79,12 @@ def _ended_jobs(store: JobStore, flow_id: str, steps: Sequence[StepPlan]) -> lis
 
 
 def _drops(store: JobStore, flow_id: str, job_ids: Sequence[str]) -> Iterator[Drop]:
-    """Yield deletions of the jobs' events. They go now, so that an event sent right after the rerun counts as new."""
+    """Yield deletions of the jobs' events and values. They go now, so that an event sent right after counts as new."""
     for job_id in stored.remembering(store, job_ids):
         names = stored.names_of(store, job_id)
         if stored.has_added(names):
             raise Conflict(f"job {job_id} has added jobs to the workflow, and would add them again: rerun what it has "
                            "added, or push the workflow again", job=job_id)
-        yield from (Drop(AWAITS, job_id), *approvals.drops(job_id))
+        yield from (Drop(AWAITS, job_id), *approvals.drops(job_id), *drop_values(job_id, names))
         events = {name.partition(" ")[2] for name in names if name.startswith((memory.EVENT, memory.ASKED))}
         yield from (Drop(EVENT, event_id(box, name)) for name in sorted(events) for box in (flow_id, job_id))

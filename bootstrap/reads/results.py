@@ -44,9 +44,9 @@ T = TypeVar("T")
 
 
 class AwaitedStep(Protocol):
-    """A step that is waited for in place of its job's end."""
+    """A step or a published value that is waited for in place of its job's end. `goal` says what the job has done."""
 
-    name: str
+    goal: str
     value: Any
 
     def is_there(self, record: JobRecord) -> bool:
@@ -270,7 +270,7 @@ def too_late(store: JobStore, record: JobRecord, timeout: object, step: AwaitedS
         hours = openings(store, [record.queue]).get(record.queue)
         if hours is not None and hours.closed and record.state is not JobState.RUNNING:
             state += f", and queue {record.queue} is {hours.describe(record.queue)}"
-    what = "ended" if step is None else f"done step {step.name!r}"
+    what = "ended" if step is None else step.goal
     return ResultTimeout(f"job {record.id} ({record.name}) has not {what} within {timeout} s: it is "
                          f"{state}; `callboard why {record.id}` says what it waits for (with the "
                          "--store of this program, unless that is the default one)", record.id)

@@ -32,6 +32,7 @@ class StepResult:
     def __init__(self, store: JobStore, name: str) -> None:
         """Validate the step's name without reading the store. Raises InvalidArgument."""
         self._store, self.name = store, step_name(name)
+        self.goal = f"done step {name!r}"
         self._is_watched = False
         self.value: Any = None
 

@@ -15,6 +15,7 @@ from callboard.core.body import as_fork, is_fork, read_body
 from callboard.core.durable import approvals, streams
 from callboard.core.durable.children import parent_of
 from callboard.core.durable.events import answer_in, awaits_id, event_id, put_answer
+from callboard.core.durable.published import drop_values
 from callboard.core.durable.rewind import named, open_children, rewind
 from callboard.core.errors import Conflict, NotFound, QueueError, Unavailable
 from callboard.core.execution import large_results, memory
@@ -213,7 +214,8 @@ def rerun(restart: Restart) -> None:
     drops = [*(Drop(STEP, page_id(job_id, number)) for number in range(len(pages), len(stored.pages))),
              *(Drop(STEP, entry_id) for entry_id in stored.steps if entry_id.startswith(commits)),  # with their locks
              *(Drop(AWAITS, awaits_id(job_id, n)) for n in range(numbers_of(history.get(memory.AWAITED))[0] or 1)),
-             *_drop_events(restart), *approvals.drops(job_id), Drop(PROGRESS, job_id)]
+             *_drop_events(restart), *approvals.drops(job_id), *drop_values(job_id, stored.history),
+             Drop(PROGRESS, job_id)]
     change = wake._replace(
         writes=[*pages, *drops, *rollback.writes, put_saga(job_id, SAGA_CHECK_MS)], notify=rollback.notify,
         expects=[*wake.expects, *rollback.expects, stored.page, Expect(DATA, undone_id(job_id), ABSENT)], owner=job_id)

@@ -45,7 +45,7 @@ def rewind(job_id: str, history: Mapping[str, bytes], step: str | None, lost: Co
         NotFound: The job has not reached the step.
         CodecError: An entry can't be read.
     """
-    calls = _Calls({entry: data for entry, data in history.items() if data})
+    calls = _Calls({entry: data for entry, data in history.items() if data and not entry.startswith(memory.PUBLISHED)})
     if step is not None and step not in calls.first:
         raise NotFound(f"job {job_id} has not reached a step {step!r}{did_you_mean(step, calls.first)}", job_id)
     cut = _Cut(calls, step, lost)

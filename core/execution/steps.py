@@ -77,6 +77,10 @@ class Steps(Protocol):
         """Do the same in an event loop."""
         ...
 
+    def publish(self, name: str, value: object) -> None:
+        """Set a value that `queue.query` reads."""
+        ...
+
     def state(self) -> dict[str, Any]:
         """Return the state of the job's serial key."""
         ...

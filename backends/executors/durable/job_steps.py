@@ -235,7 +235,7 @@ class JobSteps(RunState):
             self._schedulers[loop] = Scheduler(self, self._waits)
         return self._schedulers[loop]
 
-    # The stream, and the state
+    # The stream, the published values and the state
 
     def emit(self, value: object) -> None:
         """See `Steps`."""
@@ -265,6 +265,20 @@ class JobSteps(RunState):
         step = self.running_step()
         stream.emit(None if step is None else step.name, value)
         return hasattr(self.context.report, "has_ended")
+
+    def publish(self, name: str, value: object) -> None:
+        """See `Steps`."""
+        if self._process != os.getpid():
+            raise QueueError("job.publish works in the job's own process, not in a fork: send the value to the job")
+        if (step := self.running_step()) is not None:
+            self.refuse(f"step {step.name!r} calls job.publish, and a later run skips the step: publish what it "
+                        "returns, or use job.emit or job.progress within it")
+        with self.changed:
+            if self.values is None:
+                from callboard.backends.executors.durable.value_buffer import ValueBuffer  # noqa: PLC0415 - see the class
+
+                self.values = ValueBuffer(self.memory)
+        self.values.publish(name, value)
 
     def load_state(self, loaded: Loaded | None = None) -> EntityState:
         """Read the state of the job's serial key, once, unless it is given. Store errors propagate."""
@@ -305,7 +319,7 @@ class JobSteps(RunState):
     def added(self, name: str) -> bytes | None:
         """See `Additions`."""
         self.load()
-        self.commit()  # adding jobs acts on the outcomes seen so far
+        self.commit(with_values=False)  # adding jobs acts on the outcomes seen so far, but a replay does it too
         self.with_retries(self.memory.write)
         found = self.memory.find(ADDED + name)
         return None if found is None else found[1:]
@@ -391,12 +405,15 @@ class JobSteps(RunState):
     @property
     def writes_at_completion(self) -> bool:
         """True if `complete` has something to store."""
-        writes = self.memory.is_saga or self.entity or self._has_unwritten_reports
+        writes = self.memory.is_saga or self.entity or self.values or self._has_unwritten_reports
         return bool(writes) and self._process == os.getpid()
 
     def complete(self, result: Callable[[], bytes | None] | None) -> None:
         """Store the state, after the hooks. `result` encodes the job's; None for a `failed()` hook."""
-        if self._has_unwritten_reports:
+        if self.values is not None:  # before the state: once that is saved, the function never runs again
+            self.load()
+            self.values.commit()
+        if self.values is not None or self._has_unwritten_reports:
             self.memory.write()
         if result is not None and self.entity is not None and (state := self.entity.changed()) is not None:
             self.entity.save(state, result())

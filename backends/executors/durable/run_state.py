@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.durable.step_attempts import Attempt
     from callboard.backends.executors.durable.stream_writer import StreamWriter
+    from callboard.backends.executors.durable.value_buffer import ValueBuffer
     from callboard.core.context import JobContext
 
 T = TypeVar("T")
@@ -185,6 +186,7 @@ class RunState:
         broken: The error that has ended an async run: that of the store, or a snooze for a replay.
         concurrent: True if several things were awaited at once since the last commit.
         stream: None until the job emits, or is known to have emitted.
+        values: None until the job publishes.
     """
 
     def __init__(self, context: JobContext) -> None:
@@ -207,6 +209,7 @@ class RunState:
         self.broken: Exception | None = None
         self.sleeping: Sleeping | None = None
         self.stream: StreamWriter | None = None
+        self.values: ValueBuffer | None = None
         self._failed: dict[str, list[Call]] = {}
         self._unstored: list[Call] = []
         self._order: dict[str, bytes] = {}  # like those failures, stored only if the job goes on
@@ -361,7 +364,7 @@ class RunState:
                 self._unstored.append(call)
         raise error
 
-    def commit(self, retrying: Collection[str] = ()) -> None:
+    def commit(self, retrying: Collection[str] = (), *, with_values: bool = True) -> None:
         """Add to the memory all that the job has seen, because it is about to act on it. A write is to follow.
 
         Failures of the steps in `retrying` are left out, since a job that retries a step has not moved past it.
@@ -380,6 +383,9 @@ class RunState:
             if self.concurrent and self.calls > self.memory.numbers(memory.CALLS)[0]:
                 self.memory.add(memory.CALLS, memory.pack_numbers(self.calls))
             self.concurrent = False
+            # A run that is stopped in the middle of its replay has old values.
+            if self.values is not None and with_values and self.execution.stopped is None and self.sleeping is None:
+                self.values.commit()
 
     def store_failure(self, call: Call, error: Exception) -> None:
         """Add a call's error to the memory."""

@@ -12,7 +12,15 @@ from callboard.backends.executors.ports import providers
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import QueueError, StaleToken, StoreUnavailable, TimeLimitExceeded
-from callboard.core.execution.memory import DONE_AT, Begun, numbers_of, reads_small_pages, whole, with_entries
+from callboard.core.execution.memory import (
+    DONE_AT,
+    PUBLISHED,
+    Begun,
+    numbers_of,
+    reads_small_pages,
+    whole,
+    with_entries,
+)
 from callboard.core.execution.result import RESULT_MAX_BYTES
 from callboard.core.execution.run_entries import (
     RETURNED,
@@ -122,6 +130,7 @@ class StepMemory:
         stream_head: The head entry of the job's stream, if it has one.
         first_events: The oldest events of its own mailbox, which save a woken job a read.
         stream: The writer of the job's stream, once it has one.
+        add_more: Adds the published values for which the last write had no room, and returns whether there were any.
     """
 
     def __init__(self, job_id: str, token: Token) -> None:
@@ -146,6 +155,7 @@ class StepMemory:
         self.stream_head: Sequence[KvEntry] = ()
         self.first_events: Sequence[KvEntry] = ()
         self.stream: Stream | None = None
+        self.add_more: Callable[[], bool] | None = None
         self._stores: dict[int, JobStore] = {}  # by process: to look the store up costs a quarter of a step
 
     def read(self, store: JobStore | None = None) -> None:
@@ -293,6 +303,11 @@ class StepMemory:
 
     def write(self) -> None:
         """Store all new entries, including those of other threads. Raises StaleToken and store errors."""
+        self._write_new()
+        while self.add_more is not None and self.add_more():
+            self._write_new()
+
+    def _write_new(self) -> None:
         if not self._new:
             return
         self.read()  # a warning may come before the first step
@@ -376,6 +391,8 @@ class StepMemory:
         change = Change(puts, [Expect(STEP, page_id(job_id, last), self._version)], run=self.run,
                         moves=tuple(one for one in also if isinstance(one, Move)),
                         notify=(TOPIC,) * bool(also and any(put.kind == SAGA for put in puts)))
+        if also and any(name.startswith(PUBLISHED) for name in new):
+            change = change._replace(notify=[*change.notify, f"job-{job_id}"])
         if pieces is not None:
             change = change._replace(writes=[*puts, *pieces.writes], expects=[*change.expects, *pieces.expects],
                                      notify=[*change.notify, *pieces.notify])

@@ -1,0 +1,76 @@
+"""The values that a job has published: a `data` entry for each name, in the job's list and the newest first.
+
+The job's history has a digest of each, so a run writes only what has changed, and a rerun knows what to delete.
+"""
+
+from __future__ import annotations
+
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.checks import text
+from callboard.core.codec import decode, encode
+from callboard.core.errors import CodecError
+from callboard.core.execution.memory import PUBLISHED
+from callboard.core.execution.result import decode_result
+from callboard.core.kv.kinds import DATA
+from callboard.core.kv.values import ByIds, Drop, InList, Put
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
+
+NAMES_MAX: Final = 1_000
+SHOWN_MAX: Final = 20
+_FIRST: Final = 1 << 48
+_LAST: Final = 1 << 49
+"""The range of their positions, apart from the job's other data."""
+
+
+def value_name(name: object) -> str:
+    """Validate a value's name. Raises InvalidArgument."""
+    return text(name, "a published value's name")
+
+
+def history_entry(name: str) -> str:
+    """Return the name of the history entry that has a value's digest."""
+    return PUBLISHED + sha256(name.encode()).hexdigest()[:24]
+
+
+def _entry_id(job_id: str, entry: str) -> str:
+    return f"value {job_id} {entry.removeprefix(PUBLISHED)}"
+
+
+def put_value(job_id: str, name: str, data: bytes, now_ms: int) -> Put:
+    """Return the write of an encoded value."""
+    return Put(DATA, _entry_id(job_id, history_entry(name)), encode([name, data], flat=True), job_id, _LAST - now_ms)
+
+
+def drop_values(job_id: str, history: Iterable[str]) -> list[Drop]:
+    """Return the deletion of all values that these entries of a job's history stand for."""
+    return [Drop(DATA, _entry_id(job_id, entry)) for entry in history if entry.startswith(PUBLISHED)]
+
+
+def read_value(store: KvStore, job_id: str, name: str) -> dict[str, Any]:
+    """Return one value under its name, or an empty dict. Raises CodecError."""
+    return dict(map(_value_in, store.read_entries([ByIds(DATA, [_entry_id(job_id, history_entry(name))])]).entries[0]))
+
+
+def newest_values(store: KvStore, job_id: str, limit: int = SHOWN_MAX) -> tuple[dict[str, Any], str]:
+    """Return the values that changed last, by name, and a sentence about those left out, if any."""
+    (entries,) = store.read_entries([InList(DATA, job_id, limit + 1, _FIRST, _LAST)]).entries
+    try:
+        values = dict(map(_value_in, entries[:limit]))
+    except CodecError as error:
+        return {}, f"its published values can't be read: {error.message}"
+    return values, f"only the newest {limit:,} published values are shown" * (len(entries) > limit)
+
+
+def _value_in(entry: KvEntry) -> tuple[str, Any]:
+    match decode(entry.data):
+        case [str(name), bytes(data), *_]:
+            return name, decode_result(data)
+        case _:
+            raise CodecError(f"a value of job {entry.line} can't be read: another program has written it")
