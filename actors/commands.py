@@ -150,7 +150,6 @@ def _push(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
 def _cancel(store: JobStore, job_id: str) -> CancelResult:
     from callboard.core.durable.sagas import check_now  # noqa: PLC0415 - producers don't need it
 
-    check_now(store, [job_id], after_ms=60_000)  # in case this process dies before the second call
     try:
         result = store.cancel(job_id)
     except NotFound:

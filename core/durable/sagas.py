@@ -143,11 +143,11 @@ def undone_by(store: KvStore, job_ids: Sequence[str]) -> dict[str, str]:
     return {entry.line: entry.data.decode() if entry.data.isascii() else "" for entry in entries}
 
 
-def check_now(store: KvStore, job_ids: Sequence[str], epoch: Epoch | None = None, *, after_ms: int = 0) -> None:
-    """Have the leader check those of these jobs that have something to undo, at once or after `after_ms`."""
+def check_now(store: KvStore, job_ids: Sequence[str], epoch: Epoch | None = None) -> None:
+    """Have the leader check at once those of these jobs that have something to undo."""
     for part in in_parts(job_ids):
         if found := store.read_entries([ByIds(SAGA, part)]).entries[0]:
-            store.apply_changes([Change([put_saga(entry.id, after_ms) for entry in found], notify=[TOPIC])], epoch)
+            store.apply_changes([Change([put_saga(entry.id, 0) for entry in found], notify=[TOPIC])], epoch)
 
 
 def check_parked(store: JobStore, epoch: Epoch, cursor: Cursor | None) -> Cursor | None:

@@ -15,10 +15,11 @@ from callboard.core.storage.ids import is_compensation
 from callboard.core.storage.placement import AGING_STRICT_S, Placed, ready_spot
 from callboard.core.storage.wait_lists import ALONE, FLOW, FOR_ADMISSION, SPANS, STEP, span_of
 
-from .changes import Changes
+from .changes import Changes, make_sagas_due
 from .columns import new_version, storable
 from .dialect import Fence
 from .job_locks import LIVING, by_id, by_ref
+from .job_row import HAS_ENTRIES
 from .producer import take_key
 from .range_cuts import Table
 from .reads import ready_spans
@@ -138,6 +139,8 @@ class OperatorPart(Part):
                 changes.flush()
                 return CancelResult.REQUESTED
             _change(tx, [row], Event.CANCEL)
+            if row.flags & HAS_ENTRIES:
+                make_sagas_due(tx, [job_id])
             return CancelResult.CANCELLED
 
     def purge(self, queue: str, told: ProgressCallback | None = None, *, tenant: str | None = None,

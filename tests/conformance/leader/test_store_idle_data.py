@@ -15,8 +15,10 @@ import callboard
 from callboard import chain, current_job
 from callboard.actors import commands, workflows
 from callboard.actors.pruner import TagSweep
+from callboard.core.durable.sagas import PARKED_MS, put_saga
 from callboard.core.durable.state import all_states
-from callboard.core.kv.values import InList
+from callboard.core.kv.kinds import SAGA
+from callboard.core.kv.values import Change, InList
 from callboard.core.messages import PurgeQueue
 from callboard.core.monitoring import waits
 from callboard.core.records import JobState, KeyLimit
@@ -136,7 +138,7 @@ def test_ten_times_the_data_costs_at_most_half_as_many_statements_and_rows_more(
     assert {name: (few, many) for name, (few, many) in costs.items() if not 0 < many <= 1.5 * few} == {}
 
 
-@pytest.mark.parametrize("how", ["purge", "cancel", "unannounced cancel"])
+@pytest.mark.parametrize("how", ["purge", "cancel", "unannounced cancel", "cancel by 1.0.0"])
 def test_sleeping_saga_is_undone_although_nothing_polls_it(rig: Rig, how: str):
     cluster = Cluster(rig)
     cluster.queue.push(saga.bind(), id="s")
@@ -146,8 +148,12 @@ def test_sleeping_saga_is_undone_although_nothing_polls_it(rig: Rig, how: str):
         cluster.purge("q")
     elif how == "cancel":
         cluster.queue.cancel("s")
+    elif how == "unannounced cancel":
+        rig.store.cancel("s")
+        assert rig.store.read_entries([InList(SAGA, last=None)]).entries[0]
     else:
         rig.store.cancel("s")
+        rig.store.apply_changes([Change([put_saga("s", PARKED_MS)])])
         rig.clock.advance(60)
         cluster.lead()
     cluster.work()

@@ -5,6 +5,7 @@ if not r then return refuse('not found') end
 if not is_live(r.state) then return reply(2) end
 local is_running = r.state == RUNNING
 if is_running then stop(r) else move(r, E_CANCEL) end
+if not is_running then make_saga_due(r) end
 flush()
 wake(not is_running)
 return reply(is_running and 1 or 0)
