@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import DISPATCHER
+from callboard.actors.inboxes import InboxSweep
 from callboard.core.durable import approvals
 from callboard.core.durable.state_expiry import ASK_CURSOR, expire_states
 from callboard.core.errors import QueueError, in_words
@@ -202,6 +203,7 @@ class Pruner:
         self._pruned = 0
         self._logged_s = 0.0
         self._approvals, self._approvals_position = SweepPacer(parts, CHECK_S), 0
+        self._inbox_pacer, self._inboxes = SweepPacer(parts, CHECK_S), InboxSweep(parts)
         self._tags = TagSweep(parts)
         self._large = LargeResults(parts)
         self._scan = PruneScan()
@@ -223,6 +225,7 @@ class Pruner:
         return min(self._parts.config.prune_s, retention_s / 2, jobs_s,
                    self._expire_states(epoch, cursor, found.now_ms), self._large.remove(epoch, retention_s),
                    self._tags.remove(epoch, retention_s) if tags_due else math.inf,
+                   self._inbox_pacer.run(partial(self._inboxes.check, epoch)),
                    self._approvals.run(partial(self._sweep_approvals, epoch)))
 
     def _sweep_approvals(self, epoch: Epoch) -> tuple[bool, bool]:

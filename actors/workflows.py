@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from callboard.actors.admission import GATHER_S, AdmissionControl
 from callboard.actors.base import DISPATCHER
+from callboard.actors.inboxes import boxes_to_check, check_inboxes
 from callboard.actors.sagas import Logged, check_sagas, follow_dependents
 from callboard.core.durable.children import parents_of
 from callboard.core.durable.events import Awaited, Call, WaitKind, call_in, put_awaits, put_call, waiter_of
@@ -164,7 +165,7 @@ class Advanced(NamedTuple):
         goes_on: Another round may have work, since a round's own writes also enter the change feed.
         ended: The workflows that ended, with their outcomes.
         next_s: Seconds until a wake-up may be due without a notification, or None.
-        logged: Saga events to log.
+        logged: Events of sagas and inboxes to log.
     """
 
     ready: int
@@ -193,14 +194,16 @@ def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] =
     done = _advance_flows(store, epoch, limit, found, checks)
     # The feed reports these ends in the next round, which covers a leader that fails in between.
     parents += wake_parents(store, epoch, early_calls(done.ended), found.now_ms)
+    if boxes := boxes_to_check(found):  # before their ends are acknowledged, and their wake-up requests deleted
+        done = done._replace(goes_on=True, logged=check_inboxes(cast("JobStore", store), epoch, boxes)[1])
     woken = wake(store, epoch, found.calls, found.now_ms)
     done = done._replace(ready=done.ready + parents + woken.ready, goes_on=done.goes_on or woken.goes_on,
                          next_s=woken.next_s)
     if found.saga_ms is not None and checks is not None:
         checks.check_sagas(cast("JobStore", store), epoch)
     if found.saga_ms is not None and found.saga_ms <= found.now_ms:
-        done = done._replace(goes_on=True, logged=check_sagas(cast("JobStore", store), epoch,
-                                                              None if admission is None else admission.kept_turns))
+        logged = check_sagas(cast("JobStore", store), epoch, None if admission is None else admission.kept_turns)
+        done = done._replace(goes_on=True, logged=[*done.logged, *logged])
     elif found.saga_ms is not None:
         done = done._replace(next_s=min(done.next_s or POLL_S, (found.saga_ms - found.now_ms) / 1000))
     asked = [one for one in found.feed if one.job_id.startswith(LIMITED)]

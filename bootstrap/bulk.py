@@ -11,6 +11,7 @@ from callboard.control.commands import this_user
 from callboard.core.checks import name_of
 from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.durable import restarts
+from callboard.core.durable.inbox import box_in, reader_id
 from callboard.core.durable.restarts import StoredJob, digest_of, job_of
 from callboard.core.errors import InvalidArgument, QueueError, Unavailable
 from callboard.core.execution.steps import step_name
@@ -70,15 +71,16 @@ def cautions(action: BulkAction, preview: BulkReport) -> list[str]:
             *(f"Warning: {warning}." for warning in preview.warnings)]
 
 
-def new_fork_id() -> str:
+def new_fork_id(job_id: str, seed: str = "") -> str:
     """Return an id for a fork. It must not look generated: the first run of such a job reads no history."""
-    return f"fork-{new_job_id()}"
+    box, seed = box_in(job_id), seed or new_job_id()
+    return f"fork-{seed}" if box == job_id else reader_id(box, seed)  # a reader's fork is a reader
 
 
 def restart_job(store: JobStore, action: Action, job_id: str, step: str | None, *, fork_id: str | None = None,
                 by: str = "", dry_run: bool = False) -> BulkReport:
     """Fork or rerun one job, even if that was done before. Raises as `Queue.fork`."""
-    fork_id = new_fork_id() if fork_id is None else name_of(fork_id, "id")
+    fork_id = new_fork_id(job_id) if fork_id is None else name_of(fork_id, "id")
     step = None if step is None and action == "fork" else step_name(step)
     report, planned = BulkReport(), restarts.plan(action, StoredJob(store, job_of(store, job_id)), step)
     if not dry_run:
@@ -164,7 +166,7 @@ class Bulk:
         if job.state not in restarts.STATES[self.action]:
             return _OTHER_STATE[self.action]
         planned = restarts.plan(self.action, stored, step, self.label)
-        fork_id = f"fork-{digest_of(job.id, job.pushed_ms, step, self.label)}"
+        fork_id = new_fork_id(job.id, digest_of(job.id, job.pushed_ms, step, self.label))
         if not dry_run and not _apply(self.action, planned, fork_id, self.by):
             return _REPEATED
         _add(report, planned, fork_id if self.action == "fork" else job.id)

@@ -201,6 +201,44 @@ class JobContext(NamedTuple):
         """
         return cast("Reply | None", self._steps().reply(name))
 
+    def take(self, name: str, timeout: float | timedelta | None = None, default: Any = None) -> Any:
+        """Take the next message that `queue.post` has put into this job's inbox. Later executions get the same one.
+
+        Until there is one, the job is suspended as in `sleep`, whose exceptions apply too.
+
+        Args:
+            name: A name for this call, unique within the job. Senders don't use it.
+            timeout: Seconds or a timedelta from the first call; 0 never suspends. By default it waits indefinitely.
+            default: The value to return after the timeout. A later message stays for the next take.
+
+        Returns:
+            The message, or `default`.
+        """
+        return self._steps().wait("take", name, 1, timeout, default)
+
+    def take_many(self, name: str, count: int, timeout: float | timedelta | None = None) -> list[Any]:
+        """Wait for several messages, and take them together. See `take`.
+
+        Args:
+            name: A name for this call, unique within the job.
+            count: The number of messages, 1 to 1,000.
+            timeout: As for `take`.
+
+        Returns:
+            The `count` oldest messages or, after the timeout, those that are there.
+        """
+        return cast("list[Any]", self._steps().wait("take_many", name, count, timeout))
+
+    def continue_as_new(self) -> None:
+        """Have a new reader follow when this job has completed, even if no message waits. It returns at once.
+
+        That job has a new id, no steps, the key's state, and the arguments of the last post.
+
+        Raises:
+            PermanentError: No post to a serial key has started this job, or this is called within a step.
+        """
+        self._steps().continue_as_new()
+
     def run(self, name: str, what: Any, /, **options: Any) -> Any:
         """Start a child job or workflow, wait for it, and return its result.
 
@@ -288,6 +326,34 @@ class JobContext(NamedTuple):
             A coroutine that returns the event's value, or `default`. The job fails if it is never awaited.
         """
         return self._steps().wait_async("receive", name, timeout, default, question, details)
+
+    def atake(self, name: str, timeout: float | timedelta | None = None,
+              default: Any = None) -> Coroutine[Any, Any, Any]:
+        """Take the next message in an async job. One that is cancelled takes nothing. See `take`.
+
+        Args:
+            name: A name for this call, unique within the job.
+            timeout: As for `take`.
+            default: The value to return after the timeout.
+
+        Returns:
+            A coroutine that returns the message. The job fails if it is never awaited, or runs beside another take.
+        """
+        return self._steps().wait_async("take", name, 1, timeout, default)
+
+    def atake_many(self, name: str, count: int,
+                   timeout: float | timedelta | None = None) -> Coroutine[Any, Any, list[Any]]:
+        """Take several messages in an async job. See `take_many` and `atake`.
+
+        Args:
+            name: A name for this call, unique within the job.
+            count: The number of messages, 1 to 1,000.
+            timeout: As for `take`.
+
+        Returns:
+            A coroutine that returns the messages.
+        """
+        return self._steps().wait_async("take_many", name, count, timeout)
 
     def arun(self, name: str, what: Any, /, **options: Any) -> Coroutine[Any, Any, Any]:
         """Start a child job or workflow from an async job, and wait for it. See `run`.

@@ -43,7 +43,7 @@ _ROUTE_MAX_SEGMENTS: Final = 5
 
 class _Route(NamedTuple):
     handler: Callable[[Call], Awaitable[ASGIApp]]
-    needs: Literal["token", "push", "read", "send", "cancel", "why", "question", "approvals"]
+    needs: Literal["token", "push", "read", "send", "post", "cancel", "why", "question", "approvals"]
 
 
 class _Path(NamedTuple):
@@ -63,6 +63,7 @@ _APPROVAL: Final = {"POST": _Route(handlers.decide, "send")}
 _BELOW_JOB: Final = {
     "result": {"GET": _Route(handlers.result, "read")},
     "stream": {"GET": _Route(sse.stream, "read")},
+    "messages": {"POST": _Route(handlers.post, "post")},
     "cancel": {"POST": _Route(handlers.cancel, "cancel")},
     "approvals": {"GET": _Route(handlers.job_approvals, "approvals")},
     "why": {"GET": _Route(handlers.why, "why")},
@@ -192,8 +193,9 @@ def _authorise(grant: Grant, route: _Route, event: str) -> None:
             may, needs = isinstance(grant, ApiToken) and bool(grant.push), "the permission `push`"
         case "read":
             may, needs = grant.read, "the permission `read`"
-        case "send":
-            may, needs = matches(event, grant.send), "the permission `send` for this event"
+        case "send" | "post":
+            name, what = (event, "this event") if route.needs == "send" else ("messages", "the name `messages`")
+            may, needs = matches(name, grant.send), f"the permission `send` for {what}"
         case "cancel":
             may, needs = grant.cancel, "the permission `cancel`"
         case "why":  # the reason may name other jobs, keys and tenants

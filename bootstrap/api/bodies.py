@@ -43,9 +43,9 @@ class Progress(Struct):
 
 
 class Wait(Struct, frozen=True, rename={"what": "for"}):
-    """A timer, event or child job that a job waits for."""
+    """A timer, event, child job or message that a job waits for."""
 
-    what: Literal["time", "event", "job"]
+    what: Literal["time", "event", "job", "message"]
     name: str
     until: datetime | None
 
@@ -66,7 +66,7 @@ class Times(Struct):
 
 
 class JobStatus(Struct):
-    """A job, without its arguments and error messages."""
+    """A job, without its arguments and error messages. `messages` counts those in its inbox, or left over."""
 
     id: str
     job: str
@@ -76,6 +76,7 @@ class JobStatus(Struct):
     waits_for: list[Wait]
     error: Failure | None
     times: Times
+    messages: int = 0
 
 
 class JobResult(Struct):
@@ -94,6 +95,12 @@ class Sent(Struct):
     """`accepted` is false if the event had an earlier answer, its deadline has passed, or this was a ping."""
 
     accepted: bool
+
+
+class Posted(Struct):
+    """The job that reads the inbox now."""
+
+    id: str
 
 
 class OpenApproval(Struct):

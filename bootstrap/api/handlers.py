@@ -10,7 +10,7 @@ import msgspec
 from starlette.responses import Response
 
 from callboard.api import approvals, jobs
-from callboard.api.bodies import CurrentState, Decision, FieldError, JobResult, Push, Sent, Why, to_json
+from callboard.api.bodies import CurrentState, Decision, FieldError, JobResult, Posted, Push, Sent, Why, to_json
 from callboard.api.json_input import parse_json
 from callboard.api.limits import WAIT_MAX_S, read_body
 from callboard.api.link_pages import approval_forms, form, page
@@ -20,12 +20,12 @@ from callboard.api.webhooks import event_value, ping_response
 from callboard.core.checks import NAME_MAX
 from callboard.core.durable.children import children_of
 from callboard.core.durable.events import REASON_MAX, Reach, checked_reply, read_question
-from callboard.core.errors import JobFailed, NotFound, QueueError, ResultLost, ResultTimeout
+from callboard.core.errors import JobFailed, NotFound, QueueError, QueueFull, ResultLost, ResultTimeout
 from callboard.core.grants import Link
 from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.lifecycle import LIVE
 from callboard.core.messages import CancelJob
-from callboard.core.monitoring.changes import API_PUSH, API_SEND
+from callboard.core.monitoring.changes import API_POST, API_PUSH, API_SEND
 from callboard.core.records import CancelResult, JobState
 from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import FLOW_NAME, flow_of
@@ -186,6 +186,27 @@ def _reach(call: Call, job: JobRecord) -> Reach:
 
 def _ended() -> Refusal:
     return Refusal(410, "JobEnded", "the job has ended, and takes no more answers")
+
+
+async def post(call: Call) -> Response:
+    """Add a message to the job's inbox."""
+    return await call.service.run(partial(_post, call, await read_body(call.request)))
+
+
+def _post(call: Call, data: bytes) -> Response:
+    job, queue, headers = _job(call), call.service.client.queue, call.request.headers
+    if job.line == debounce.WAIT_LIST:
+        raise Refusal(409, "Conflict", "the job is still being debounced: post the message once it is due")
+    try:
+        reader = queue.post(job.id, event_value(headers.get("content-type", ""), data),
+                            id=headers.get("idempotency-key"))
+    except NotFound as error:
+        raise Refusal(410, "JobEnded", "the job has ended, and takes no more messages") from error
+    except QueueFull as error:
+        raise Refusal(429, "QueueFull", "the job's inbox is full: try again when it has taken messages") from error
+    LOG.info("%s posted a message to job %s", call.grant.by, reader)
+    call.service.changes.count(queue.store, API_POST, job.queue, call.grant.by)
+    return json_response(Posted(reader))
 
 
 async def cancel(call: Call) -> Response:

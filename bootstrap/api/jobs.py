@@ -19,6 +19,7 @@ from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.job_states import in_parts, states_of
 from callboard.core.storage.store_clock import instant
 from callboard.core.workflows.progress import plan_of
+from callboard.reads.inboxes import read_inbox
 from callboard.reads.jobs import view_of
 from callboard.reads.sleepers import sleeper_of, sleepers_in
 
@@ -31,8 +32,8 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord, NewJob
 
 _WAITS_MAX: Final = 50
-_WAIT_KINDS: Final[dict[WaitKind, Literal["time", "event", "job"]]] = {WaitKind.TIME: "time", WaitKind.EVENT: "event",
-                                                                       WaitKind.JOB: "job"}
+_WAIT_KINDS: Final[dict[WaitKind, Literal["time", "event", "job", "message"]]] = {
+    WaitKind.TIME: "time", WaitKind.EVENT: "event", WaitKind.JOB: "job", WaitKind.MESSAGE: "message"}
 
 
 def covered_job(store: JobStore, grant: Grant, job_id: str) -> JobRecord:
@@ -63,7 +64,8 @@ def status_of(store: JobStore, job: JobRecord) -> JobStatus:
     return JobStatus(job.id, job.name, view.state, view.attempts, view.progress and Progress(*view.progress),
                      _waits(one for sleeper in sleepers if sleeper is not None for one in sleeper.waits),
                      Failure(view.error_kind) if view.error_kind else None,
-                     Times(view.pushed_at, view.due_at, view.started_at, view.finished_at))
+                     Times(view.pushed_at, view.due_at, view.started_at, view.finished_at),
+                     read_inbox(store, job).count)
 
 
 def read_waits(store: JobStore, job_ids: Sequence[str]) -> dict[str, list[Wait]]:

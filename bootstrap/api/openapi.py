@@ -63,7 +63,7 @@ async def serve(call: Call) -> Response:
 def document(offers: Sequence[Offer], server: str) -> Json:
     """Return the document of a server that offers these jobs."""
     own = (bodies.Push, bodies.Pushed, bodies.JobStatus, bodies.JobResult, bodies.CurrentState, bodies.Sent, bodies.Why,
-           bodies.ApprovalPage, bodies.Decision, bodies.Problem)
+           bodies.ApprovalPage, bodies.Decision, bodies.Posted, bodies.Problem)
     schemas = msgspec.json.schema_components(own, ref_template=_REF + "{name}")[1]
     pushes = _push_schemas(offers, schemas.pop("Push"), schemas)
     paths = {"/v1/jobs": {"post": _push_operation(pushes)}} if pushes else {}
@@ -173,6 +173,10 @@ def _job_operations() -> dict[str, tuple[str, Json]]:
             "sendEvent", "Send an event to a job", {200: _json(bodies.Sent, "Whether this answer holds.")},
             (*_BODY_ERRORS, 403, 404, 409, 410), parameters=[_parameter("name", "path", "The event's name.", _NAME)],
             requestBody=_body({"description": _EVENT_BODY}) | {"required": False})),
+        "/messages": ("post", _operation(
+            "postMessage", "Add a message to a job's inbox", {200: _json(bodies.Posted, "It is stored.")},
+            (*_BODY_ERRORS, 403, 404, 409, 410), requestBody=_body({"description": _EVENT_BODY}) | {"required": False},
+            parameters=[_parameter("Idempotency-Key", "header", "For a day, a repeat adds nothing.", _NAME)])),
         "/approvals": ("get", _operation(
             "getApprovals", "List a job's open approvals", {200: _json(bodies.ApprovalPage, "With its descendants'.")},
             (403, 404))),

@@ -9,9 +9,12 @@ from callboard.cli.output import echo, hint, instant
 from callboard.core.durable.events import WaitKind
 from callboard.core.durable.restarts import lineage_of
 from callboard.core.monitoring.family import describe_progress
+from callboard.core.monitoring.previews import preview
 from callboard.core.monitoring.sleepers import send_command
-from callboard.core.text.printable import printable
+from callboard.core.text.printable import json_text, printable
 from callboard.reads.family import SHOWN_MAX, parent_id, read_children, remedies, remedy_of
+from callboard.reads.inboxes import read_inbox
+from callboard.reads.jobs import shown_value
 from callboard.reads.sleepers import sleeper_of
 
 if TYPE_CHECKING:
@@ -33,6 +36,10 @@ def print_family(store: JobStore, job: JobRecord) -> None:
         if one.what is WaitKind.EVENT:
             until = "" if one.until_ms is None else f" until {instant(one.until_ms)}"
             echo(printable(f"{'awaits':<10}{one.name}{until}: {send_command(one.box, one.name)}"))
+    if (inbox := read_inbox(store, job)).count:
+        echo(printable(f"{'inbox':<10}{': '.join(filter(None, (inbox.summary, inbox.unreadable)))}"))
+        for message in inbox.messages:
+            echo(printable(f"{'':10}{json_text(preview(message, 200))}"))
     children, more = read_children(store, job.id, SHOWN_MAX)
     for child in children:
         how = ": ".join(filter(None, (child.state, describe_progress(child, with_message=True))))
@@ -46,7 +53,9 @@ def to_dict(store: JobStore, job: JobRecord) -> dict[str, Any]:
     asleep = sleeper_of(store, job)
     waits = [{"what": one.what.name.lower(), "name": one.name, "id": one.box, "since_ms": one.since_ms,
               "until_ms": one.until_ms} for one in (asleep.waits if asleep else ())]
+    inbox = read_inbox(store, job, 100)
     return {"parent": parent_id(store, job.id), "children": [asdict(one) for one in read_children(store, job.id)[0]],
+            "inbox": asdict(inbox) | {"messages": list(map(shown_value, inbox.messages))},
             "awaits": waits, "compensations": remedy_of(store, job).undo or None,
             **{key: other or None for key, other in lineage_of(store, job.id)._asdict().items()}}
 

@@ -1,4 +1,4 @@
-"""`callboard send`: an event for a job or workflow."""
+"""`callboard send` and `callboard post`: an event or a message for a job."""
 
 from __future__ import annotations
 
@@ -48,8 +48,28 @@ def send(job_id: str, name: str, value: str, *, exclusive: bool, reason: str, as
     return 0 if sent else ANSWERED
 
 
+@click.command("post", epilog=EXIT_CODES)
+@click.argument("job_id", metavar="ID")
+@click.argument("value")
+@click.option("--id", "post_id", metavar="KEY", help="For a day, another post with this key adds nothing.")
+@common_options
+def post(job_id: str, value: str, *, post_id: str | None, as_json: bool, **flags: Any) -> None:
+    """Add a message to a job's inbox.
+
+    \b
+      callboard post cart:17 '{"add": "tea"}'
+
+    VALUE is JSON. The job gets it from job.take. The command fails if the job does not exist or has ended.
+    """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
+    from callboard.client import post_message  # noqa: PLC0415 - as in options.client_of
+
+    given = _value(value)
+    reader = post_message(client_of(Config(flags)).queue, job_id, given, post_id)
+    echo_done(printable(f"posted the message to {reader}"), {"id": reader}, as_json=as_json)
+
+
 def _value(text: str) -> Any:
-    """Parse an event's value as JSON. Raises InvalidArgument."""
+    """Parse a value as JSON. Raises InvalidArgument."""
     try:
         return json.loads(text, parse_constant=_no_number)
     except (ValueError, RecursionError) as error:

@@ -14,6 +14,7 @@ from callboard.cli.tables import table
 from callboard.config.environment_keys import PAYLOAD, secret_of_environment
 from callboard.config.sources import Config
 from callboard.control.commands import this_user
+from callboard.core.durable import inbox
 from callboard.core.durable import state as states
 from callboard.core.errors import CodecError, InvalidArgument, NotFound, QueueError
 from callboard.core.monitoring.changes import Changed, record
@@ -92,12 +93,12 @@ def forget(key: str, *, yes: bool, as_json: bool, **flags: Any) -> None:
     \b
       callboard state forget account:7 --yes
 
-    `callboard changes` shows who did it, and the key, for a week.
+    The messages in the key's inbox go too. `callboard changes` shows who did it, and the key, for a week.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     store = client_of(Config(flags)).store
     if not yes and sys.stdin.isatty():
-        click.confirm(f"Delete the state of {printable(key)}?", abort=True, err=True)
-    if not states.forget(store, key):
+        click.confirm(f"Delete the state and the waiting messages of {printable(key)}?", abort=True, err=True)
+    if not any((inbox.clear(store, inbox.box_of_key(key)), states.forget(store, key))):
         raise _no_state(key)
     try:
         record(store, Changed("ForgetState", key, printable(this_user()), {"key": key}, number=1))

@@ -13,7 +13,7 @@ from callboard.core.execution.large_results import LARGE, files_of
 from callboard.core.execution.run_entries import undone_id
 from callboard.core.execution.steps import ADDED, OURS, steps_of
 from callboard.core.former_names import former_methods
-from callboard.core.kv.kinds import DATA, EVENT, OF_A_JOB, SAGA, STATE, STEP, UNDO, WAKES
+from callboard.core.kv.kinds import DATA, EVENT, INBOX, OF_A_JOB, SAGA, STATE, STEP, UNDO, WAKES
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, KvEntry, Put, Scan, Sweep, WriteResult
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState, PushReceipt
@@ -44,6 +44,10 @@ def is_of_a_run(change: Change) -> bool:
         return False
     kinds = (*OF_A_JOB, WAKES, LARGE, TAG, TAGGED, SAGA, UNDO, STATE)
     return bool(change.writes or change.moves or change.expects) and all(one.kind in kinds for one in change.writes)
+
+
+def _is_post(change: Change) -> bool:
+    return change.run is None and any(isinstance(one, Put) and one.kind == INBOX for one in change.writes)
 
 
 def events_in(change: Change) -> list[tuple[str, Answer]]:
@@ -219,6 +223,10 @@ class _ReadOnlyStore:
     def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
                       durable: bool = False) -> WriteResult:
         del epoch, durable
+        if len(changes) == 1 and _is_post(changes[0]):
+            self._left.tell("not posted: a message")
+            self.push(changes[0].jobs)
+            return WriteResult((True,), 1, self._inner.store_now_ms())
         if not all(map(is_of_a_run, changes)):
             _refuse("apply_changes")
         now_ms = self._inner.store_now_ms()

@@ -236,6 +236,18 @@ class InlineQueue(Queue):
         self._run()
         return sent
 
+    def post(self, to: str | Job | BoundJob, value: object, **options: Any) -> str:
+        """Post a message, and run the job that takes it. Returns and raises as `Queue.post`.
+
+        Args:
+            to: A job's id, or a job with a serial key.
+            value: Plain data.
+            **options: As for `Queue.post`.
+        """
+        reader = super().post(to, value, **options)
+        self._run()
+        return reader
+
     def rerun(self, flow_id: str, step: str) -> None:
         """Run a durable job or a workflow again from a step, now.
 

@@ -17,6 +17,7 @@ from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.messages import RetryFailed
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.forecast import ends_ms
+from callboard.core.monitoring.previews import preview
 from callboard.core.monitoring.search import typed
 from callboard.core.monitoring.sleepers import is_asleep, wakes_ms
 from callboard.core.records import JobState, Token
@@ -24,6 +25,7 @@ from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.history import has_slept
 from callboard.core.storage.ids import flow_of, is_member
 from callboard.core.text.printable import span
+from callboard.reads.inboxes import read_inbox
 from callboard.reads.jobs import option_texts, progress_text, shown_body, shown_result, view_of
 from callboard.reads.sleepers import sleeper_of
 from callboard.reads.steps import read_run
@@ -163,6 +165,7 @@ def page(context: PageContext) -> dict[str, Any]:
     step_ms = (scale.end_ms - scale.start_ms) / ticks
     run = context.reads.get(("run", job_id), lambda: read_run(context.client.store, found))
     history = run.history
+    inbox = context.reads.get(("inbox", job_id), lambda: read_inbox(context.client.store, found))
     return {
         "title": record.name, "job": context.line(record, limit=TITLE_MAX),
         "queue": record.queue, "flow": flow_of(job_id) if is_member(job_id) or is_flow(record) else "",
@@ -177,6 +180,8 @@ def page(context: PageContext) -> dict[str, Any]:
         "arguments": _arguments(context, record), **output_of(context, job_id), **_editing(context, found),
         "stream": context.reads.get(("stream", job_id), lambda: context.kept.streams.read(
             context.client.store, job_id, context.masks)) if context.person.sees else None,
+        "inbox": inbox, "messages": [value_text(preview(one, CALL_MAX, context.person.masks), CALL_MAX)
+                                     for one in inbox.messages if context.person.sees],
         "entity": [(key, context.to.page("entity", key=key))] if (key := serial_key(record.gate)) else [],
         "job_keys": [(key, context.to.page("work", key=key)) for key in tenant_and_keys(record.gate)[1]],
         "tags": [(tag, context.to.page("jobs", q=typed("tag", tag))) for tag in view_of(record).tags],

@@ -63,7 +63,7 @@ def page(context: PageContext) -> dict[str, Any]:
     fields = {"action": action, "step": quote(step)}  # a browser would change its line breaks
     if job_id and action != "cancel":
         report = restart_job(context.client.store, action, job_id, step or None, dry_run=True)
-        fields |= {"job": job_id, "fork": new_fork_id() if action == "fork" else ""}
+        fields |= {"job": job_id, "fork": new_fork_id(job_id) if action == "fork" else ""}
     else:
         report, is_partial = _preview(context, _bulk(context, fields))
         fields |= {"q": context.query["q"], "id": " ".join(report.done)}

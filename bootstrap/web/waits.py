@@ -56,4 +56,4 @@ def brief(context: PageContext, one: Sleeper) -> str:
     if not things:
         return "sleeps"
     more = f" and {len(things) - 1:,} more" * (len(things) > 1)
-    return f"{'awaits' if things[0].what is WaitKind.EVENT else 'runs'} {things[0].name}{more}"
+    return f"{'runs' if things[0].what is WaitKind.JOB else 'awaits'} {things[0].name}{more}"

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, InvalidArgument, NotFound
+from callboard.core.execution.memory import TAKE
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_result
 from callboard.core.execution.run_entries import SAGA_CHECK_MS, TOPIC, put_saga
 from callboard.core.execution.steps import step_name
@@ -74,6 +75,7 @@ class WaitKind(IntEnum):
     TIME = 0
     EVENT = 1
     JOB = 2
+    MESSAGE = 3  # stored as an EVENT, so that a leader of version 1.0 wakes the job
 
 
 class Reach(Enum):
@@ -106,6 +108,11 @@ class Awaited(NamedTuple):
     since_ms: int
     until_ms: int | None
     box: str
+
+    @property
+    def stored(self) -> tuple[int, str]:
+        """Its kind and name, as they are stored."""
+        return (int(WaitKind.EVENT), TAKE + self.name) if self.what is WaitKind.MESSAGE else (int(self.what), self.name)
 
 
 class Reply(NamedTuple):
@@ -214,7 +221,7 @@ def waiter_of(entry: KvEntry) -> str:
 
 def put_awaits(job_id: str, awaited: Awaited, number: int = 0, count: int = 1) -> Put:
     """Return the write that records one of a job's `count` waits."""
-    data = encode([int(awaited.what), awaited.name, awaited.since_ms, count])
+    data = encode([*awaited.stored, awaited.since_ms, count])
     return Put(AWAITS, awaits_id(job_id, number), data, awaited.box,
                _NO_DEADLINE if awaited.until_ms is None else awaited.until_ms)
 
@@ -235,8 +242,8 @@ def awaited_in(entry: KvEntry) -> Awaited | None:
     """Decode an `awaits` entry, or return None if another program or a newer version wrote it."""
     match _plain(entry):
         case [int(what), str(name), int(since_ms), *_] if what in set(WaitKind):
-            return Awaited(WaitKind(what), name, since_ms, None if entry.place >= _NO_DEADLINE else entry.place,
-                           entry.line)
+            return Awaited(WaitKind.MESSAGE if name.startswith(TAKE) else WaitKind(what), name.removeprefix(TAKE),
+                           since_ms, None if entry.place >= _NO_DEADLINE else entry.place, entry.line)
         case _:
             return None
 

@@ -8,6 +8,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
@@ -180,7 +181,11 @@ def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -
         raise _refused(action, job.id, "it has added jobs to its workflow since that step: rerun what it has added")
     rewound.history[_RESTARTED + digest_of(step, label)] = b"+"
     nested = dict.fromkeys(key.partition(" ")[2] for key in named(rewound.history, memory.REGISTERED))
-    return Restart(stored, rewound, [JobWarning("compensation_not_copied", name, (
+    taken = [JobWarning("messages_not_kept", name, (
+        f"{name!r} and later takes wait for new messages: those that they had taken are not posted again"))
+        for name in rewound.again if memory.TAKE + name in history and history.get(name)
+        and not history.get(memory.MISSED + name)]
+    return Restart(stored, rewound, taken[:1] + [JobWarning("compensation_not_copied", name, (
         f"the compensation {name!r} was registered within a step, and the fork has it only if that step runs again: "
         "should the fork fail, undo that work yourself")) for name in nested if action == "fork"])
 
@@ -209,7 +214,7 @@ def rerun(restart: Restart) -> None:
     """Replace a job's history and wake it, in one change. Raises Conflict if it has run since it was read."""
     stored, history = restart.stored, restart.rewound.history
     job_id, wake, rollback = stored.job.id, _wake(stored.job, stored.now_ms), _roll_back_stream(restart)
-    pages = _put_history(job_id, history)
+    pages = _put_history(job_id, history | {warning.key: warning.message.encode() for warning in restart.warnings})
     commits = tuple(entry_id for entry_id, result in stored.commits.items() if result.keys() - history.keys())
     drops = [*(Drop(STEP, page_id(job_id, number)) for number in range(len(pages), len(stored.pages))),
              *(Drop(STEP, entry_id) for entry_id in stored.steps if entry_id.startswith(commits)),  # with their locks
@@ -217,7 +222,8 @@ def rerun(restart: Restart) -> None:
              *_drop_events(restart), *approvals.drops(job_id), *drop_values(job_id, stored.history),
              Drop(PROGRESS, job_id)]
     change = wake._replace(
-        writes=[*pages, *drops, *rollback.writes, put_saga(job_id, SAGA_CHECK_MS)], notify=rollback.notify,
+        writes=[*pages, *drops, *rollback.writes, put_saga(job_id, SAGA_CHECK_MS),
+                *[put_warned(job_id)] * bool(restart.warnings)], notify=rollback.notify,
         expects=[*wake.expects, *rollback.expects, stored.page, Expect(DATA, undone_id(job_id), ABSENT)], owner=job_id)
     if not stored.store.apply_changes([change], durable=True).done[0]:
         raise _changed(job_id)
@@ -273,7 +279,7 @@ def fork(restart: Restart, fork_id: str) -> bool:
         ResultLost: A large result is gone.
     """
     store, job = restart.stored.store, restart.stored.job
-    if (holder := tags.push(store, [_new_job(job, fork_id)]).ids[0]) != fork_id:
+    if (holder := tags.push(store, [replace(job_like(job), id=fork_id, waits=True)]).ids[0]) != fork_id:
         raise _refused("fork", job.id, f"job {holder} holds its unique key: try again when that is released")
     pushed = store.job(fork_id)
     if pushed and is_unfinished_fork(pushed) and (pushed.name, pushed.body) == (job.name, as_fork(job.body)):
@@ -290,15 +296,16 @@ def fork(restart: Restart, fork_id: str) -> bool:
     return False
 
 
-def _new_job(job: JobRecord, fork_id: str) -> NewJob:
+def job_like(job: JobRecord) -> NewJob:
+    """Return a new job with the arguments and options of a stored one, and no id yet. Raises Conflict."""
     if (options := unpack_options(job.options)) is None:
         raise _refused("fork", job.id, "its options can't be read: push it again")
     # The length of a unique key's period is not stored.
     until = UniqueUntil.DONE if options.unique_until is UniqueUntil.PERIOD else options.unique_until
-    return NewJob(fork_id, job.name, job.queue, as_fork(job.body), job.priority, max_attempts=options.max_attempts,
+    return NewJob("", job.name, job.queue, as_fork(job.body), job.priority, max_attempts=options.max_attempts,
                   timeout_s=options.timeout_s, backoff=options.backoff, unique=job.unique, unique_until=until,
                   has_failed_hook=options.has_failed_hook, at_most_once=options.at_most_once,
-                  result_ttl_s=options.result_ttl_ms / 1000, gate=job.gate, waits=True)
+                  result_ttl_s=options.result_ttl_ms / 1000, gate=job.gate)
 
 
 def _release(restart: Restart, fork_id: str, is_new: Sequence[Expect]) -> list[Change]:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 _WAITS: Final = (memory.SLEEP, memory.EVENT, memory.UNDO)
 """Calls that store no result, and so count from their start."""
-_STARTS: Final = (memory.CHILD, memory.FIRST)
+_STARTS: Final = (memory.CHILD, memory.FIRST, memory.TAKE)
 _ATTEMPTS: Final = (memory.TRIES, memory.ATTEMPT)
 _NUMBERED: Final = (memory.FAILED, memory.ARGUMENTS, memory.ORDER, memory.REGISTERED, WARNING, *_ATTEMPTS)
 """The prefixes that have one more word before the call's name."""

@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from callboard.core.durable import state
+from callboard.core.durable import inbox, state
 from callboard.core.durable.state_owners import OWNERS, SUFFIX, Owners, owners_in
 from callboard.core.erasure.entries import all_entries, rewrite_entries
 from callboard.core.errors import CodecError
@@ -15,6 +15,7 @@ from callboard.core.kv.kinds import STATE
 from callboard.core.kv.values import Change, Drop
 from callboard.core.limits.stored_admission import ADMISSION_GUARD, LIMIT, RELOAD, SPENT, STOP
 from callboard.core.limits.stored_stops import order_stop, stopped
+from callboard.core.limits.wait_lists import about_of
 from callboard.core.limits.waiter_counts import Names, erased_keys_item
 from callboard.core.messages import StopKey
 from callboard.core.monitoring import changes, rollups
@@ -58,6 +59,19 @@ class KeySearch:
         self.keys = set(filter(users.owns_key, candidates)) | self.states
         self.stored = (self.keys & names) - self.states
         self.shared |= set(filter(users.customer.is_named_in, names - self.keys))
+        self._inboxes: dict[str, bool] = {}  # by box: whether its reader is erased too
+        for box, head in inbox.key_inboxes(store):
+            key = about_of(head.key_spec).serial
+            if users.customer.has_key_spec(head.key_spec) or key in self.states or users.owns_key(key):
+                self._inboxes[box] = head.reader in found.jobs
+                self.stored.add(key)
+            elif head.reader in found.jobs:
+                self.shared.add(key)
+
+    def erase_inboxes(self) -> None:
+        """Delete the messages under the customer's keys, which would start new readers."""
+        for box, with_reader in self._inboxes.items():
+            (inbox.delete if with_reader else inbox.clear)(self._store, box)
 
     def _find_states(self) -> None:
         users, tenant = self._users, self._users.customer.tenant
@@ -80,6 +94,7 @@ class KeySearch:
     def erase(self, schedules: set[str]) -> None:
         """Remove all that was found, and the changes of these cron entries. States go last: they lead to the rest."""
         store = self._store
+        self.erase_inboxes()
         for key in sorted(self.keys & stopped(store).keys()):
             order_stop(store, StopKey(key, stopped=False))
         for key in sorted(self.keys & self._rules):

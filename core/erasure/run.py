@@ -104,6 +104,7 @@ class Erasure:
         for job_id in sorted(found.debounced):
             with suppress(NotFound):  # purged meanwhile
                 debounce.cancel(store, job_id)
+        self._found_keys.erase_inboxes()
         drop_sagas(store, list(found.jobs))
         live = self._live(list(found.jobs))
         was_live = bool(live) or not LIVE.isdisjoint(found.jobs.values())

@@ -32,6 +32,9 @@ PUSHED: Final = f"{OURS}pushed "
 FIRST: Final = f"{OURS}first "
 UNDO: Final = f"{OURS}undo "
 """The prefixes of the `Begun` of a `wait_first` or a compensation."""
+TAKE: Final = f"{OURS}take "
+MISSED: Final = f"{OURS}missed "
+"""The prefixes of the `Begun` of a take, and of the record that it got no message."""
 LIVE: Final = f"{OURS}live "
 """The prefix, before a child's name, of the token of the last execution that saw the child alive."""
 FAILED: Final = f"{OURS}failed "
@@ -65,7 +68,7 @@ FORGIVEN: Final = f"{OURS}forgiven"
 """Counters: ordered outcomes, calls, the most `awaits` entries of one sleep, and attempts that do not count."""
 LAST_WAIT: Final = f"{OURS}last wait"
 """The name of the wait from which the attempts count."""
-_KINDS: Final = {SLEEP: "sleep", EVENT: "event", CHILD: "run", FIRST: "first", UNDO: "undo"}
+_KINDS: Final = {SLEEP: "sleep", EVENT: "event", CHILD: "run", FIRST: "first", UNDO: "undo", TAKE: "take"}
 _ROOMY_BYTES: Final = 64 << 10
 """Version 0.2 takes a page of up to this size for the last one."""
 _SMALL_BYTES: Final = 1_536
@@ -124,7 +127,7 @@ class StepRecord(NamedTuple):
     """One item of a job's durable history.
 
     Attributes:
-        what: step, sleep, event, run, first (`wait_first`) or undo (a compensation).
+        what: step, sleep, event, take, run, first (`wait_first`) or undo (a compensation).
         begun: For a step, only its completion time, which is 0 if an older version stored none.
         done: A step, run or first has its result.
         attempts: The failed attempts of a step with its own retries. The next one is due at `begun.until_ms`.
@@ -264,8 +267,8 @@ def steps_and_waits(memory: Mapping[str, bytes]) -> list[StepRecord]:
 def _own_entry(memory: Mapping[str, bytes], entry: str, data: bytes) -> list[StepRecord]:
     if prefix := next((one for one in _KINDS if entry.startswith(one)), None):
         name = entry.removeprefix(prefix)
-        done = prefix in (CHILD, FIRST) and name in memory
-        winner = _winner_in(memory[name]) if done and prefix == FIRST else ""
+        done = prefix in (CHILD, FIRST, TAKE) and bool(memory.get(name))
+        winner = _winner_in(memory[name]) if done and prefix == FIRST else None if memory.get(MISSED + name) else ""
         return [StepRecord(_KINDS[prefix], name, begun_of(data), done=done, winner=winner)]
     if entry.startswith(FAILED):
         name = _name_in(entry, FAILED)
@@ -283,7 +286,7 @@ def _name_in(entry: str, prefix: str) -> str:
 
 
 def _kind_of(memory: Mapping[str, bytes], name: str) -> str:
-    return next((_KINDS[prefix] for prefix in (CHILD, FIRST) if prefix + name in memory), "step")
+    return next((_KINDS[prefix] for prefix in (CHILD, FIRST, TAKE) if prefix + name in memory), "step")
 
 
 def _winner_in(data: bytes) -> str | None:

@@ -28,7 +28,7 @@ steps, so this entry is stored as True, for which that version refuses the page.
 _NAME_MAX: Final = 200
 _NAMES_SHOWN: Final = 5
 
-Verb = Literal["sleep", "receive", "run", "wait_first", "compensate"]
+Verb = Literal["sleep", "receive", "run", "wait_first", "compensate", "take", "take_many"]
 
 
 class FlowOfRun(Protocol):
@@ -63,6 +63,10 @@ class Steps(Protocol):
 
     def reply(self, name: str) -> tuple[str, str] | None:
         """Return the sender and the reason of an event that the job has received."""
+        ...
+
+    def continue_as_new(self) -> None:
+        """Have a new reader follow this job."""
         ...
 
     def check_policy(self, policy: object, function: str) -> None:

@@ -55,7 +55,10 @@ UNDO: Final = "undo"
 """See `core/durable/sagas.py`."""
 STATE: Final = "state"
 """See `core/durable/state.py`."""
-OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO, STATE)
+INBOX: Final = "inbox"
+MAIL: Final = "mail"
+"""See `core/durable/inbox.py`. Those of a serial key have no job as their list, and the leader deletes them."""
+OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO, STATE, MAIL)
 """Kinds whose data `JobStore.apply_changes` encrypts if there is a payload key."""
 CHANGE_TTL_MS: Final = 7 * 86_400_000
 _HOUR_MS: Final = 3_600_000
@@ -66,6 +69,8 @@ KINDS: Final = {
     EVENT: Kind(Owner.JOB, End.WITH_JOB),
     AWAITS: Kind(Owner.JOB, End.WITH_JOB),
     DATA: Kind(Owner.JOB, End.WITH_JOB),
+    INBOX: Kind(Owner.JOB, End.WITH_JOB),  # before MAIL: a post in flight holds its shard
+    MAIL: Kind(Owner.JOB, End.WITH_JOB),
     WAKES: Kind(Owner.JOB, End.AFTER_USE),
     APPROVAL: Kind(Owner.JOB, End.AFTER_USE),
     SAGA: Kind(Owner.JOB, End.AFTER_USE),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.kv.kinds import EVENT, OF_A_JOB, WAKES
+from callboard.core.kv.kinds import EVENT, INBOX, MAIL, OF_A_JOB, WAKES
 from callboard.core.kv.values import (
     ABSENT,
     ID_MAX,
@@ -106,7 +106,8 @@ def _check_put(put: Put, change: Change) -> None:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} takes its data from an unacknowledged change feed item")
     # The sender of an event locks no job. The leader names the job when it handles the wake-up request.
     called = put.kind == EVENT and any(isinstance(one, Put) and one[:2] == (WAKES, put.id) for one in change.writes)
-    if put.kind in OF_A_JOB and put.line not in _named(change) and not called:
+    # Nor does that of a message, except the first. Later ones expect an entry that is deleted with the job.
+    if put.kind in OF_A_JOB and put.line not in _named(change) and not called and put.kind not in (INBOX, MAIL):
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} belongs to the job of its list, whose run must write it")
 
 

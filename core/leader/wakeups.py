@@ -57,7 +57,7 @@ def called(call: Call, waiting: Iterable[KvEntry]) -> list[KvEntry]:
     """Return the waiters at the call's mailbox that it is meant for."""
     def is_meant(entry: KvEntry) -> bool:
         found = awaited_in(entry)
-        return found is not None and (found[:2] == (WaitKind.EVENT, call.name) if call.name
+        return found is not None and (found.stored == (WaitKind.EVENT, call.name) if call.name
                                       else found.what is WaitKind.JOB)
 
     return list(filter(is_meant, waiting))

@@ -34,6 +34,7 @@ SAVED: Final = "SaveSchedule"
 """The change recorded when a user saves a cron entry in Django's admin."""
 API_PUSH: Final = "ApiPush"
 API_SEND: Final = "ApiSend"
+API_POST: Final = "ApiPost"
 API_REVOKE: Final = "ApiRevoke"
 ERASE: Final = "Erase"
 KEPT_MS: Final = CHANGE_TTL_MS
@@ -55,6 +56,7 @@ _SPECS: Final = {kind.__name__: spec for kind, spec in COMMAND_SPECS.items()} | 
     LEADER: CommandSpec(category="leaders", weights=(0.1, 0.05, 0.15, 0.05)),
     SAVED: CommandSpec("saved the cron entry {} with {value}"),
     API_PUSH: CommandSpec("pushed {jobs}{in_queue}", category=_API),
+    API_POST: CommandSpec("posted a message to {jobs}{in_queue}", category=_API),
     API_SEND: CommandSpec("sent an event to {jobs}{in_queue}", category=_API),
     API_REVOKE: CommandSpec("revoked the tokens named {}"),
     ERASE: CommandSpec("erased a customer's data, with {jobs}", category="states"),

@@ -23,7 +23,8 @@ if TYPE_CHECKING:
     from callboard.core.execution.memory import StepRecord
     from callboard.core.records import JobRecord, RunRecord, Token
 
-_OPEN_STATES: Final = {"event": "awaited", "first": "awaited", "undo": "registered", "step": "retrying"}
+_OPEN_STATES: Final = {"event": "awaited", "first": "awaited", "take": "awaited", "undo": "registered",
+                       "step": "retrying"}
 
 
 class Entry(NamedTuple):
@@ -31,7 +32,7 @@ class Entry(NamedTuple):
 
     Attributes:
         at_ms: The time by the store's clock; None if none was stored, as for a failure.
-        what: step, sleep, run, event, first (`wait_first`) or undo (a compensation).
+        what: step, sleep, run, event, take (with the states of a first), first (`wait_first`) or undo (a compensation).
         state: For a step: done. For a sleep: begun. For a run: begun, done. For an event: awaited, came, missed (the
             deadline passed), unawaited (it came, but the job has not asked for it), shared (it came to a workflow). For
             a first: awaited, done, missed. For an undo: registered. Also: caught (a failure that the job handled),

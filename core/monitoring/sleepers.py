@@ -25,7 +25,7 @@ _ENDLESS_MS: Final = round(DELAY_MAX_S - 86_400) * 1000
 NAMED_MAX: Final = 8
 """The maximum number of waits that one sentence names."""
 _DESCRIBED_MAX: Final = 3
-_CODES: Final = {WaitKind.TIME: "asleep", WaitKind.EVENT: "event", WaitKind.JOB: "run"}
+_CODES: Final = {WaitKind.TIME: "asleep", WaitKind.EVENT: "event", WaitKind.JOB: "run", WaitKind.MESSAGE: "message"}
 
 
 # A job's sleep state and wake time, derived from its record. Waiting for an event or a job also counts as sleep.
@@ -86,6 +86,8 @@ class Sleeper(NamedTuple):
         """Return the words for one of its waits."""
         if awaited.what is WaitKind.EVENT:
             return f"the event {awaited.name}"
+        if awaited.what is WaitKind.MESSAGE:
+            return f"messages ({awaited.name!r})"
         if awaited.what is WaitKind.JOB and awaited.box == self.job.id:
             return f"the compensations of {awaited.name}"
         if awaited.what is WaitKind.JOB:
@@ -128,6 +130,10 @@ def describe_asleep(one: Sleeper, now_ms: int, who: str = "it", *, hints: bool =
         text = f"has slept for {since} ({awaited.name!r}), and wakes up in {left}{expires}"
     elif awaited.what is WaitKind.JOB and awaited.box == one.job.id:
         text = f"has waited for {what} for {since}{expires}"
+    elif awaited.what is WaitKind.MESSAGE:
+        end = f", and goes on in {left} at the latest" if left else ", without a deadline"
+        hint = f"; `callboard post {shlex.quote(awaited.box)} VALUE` posts one" * hints
+        text = f"has waited for {what} for {since}{end}{expires}{hint}"
     elif awaited.what is WaitKind.JOB:
         hint = f"; `callboard why {shlex.quote(awaited.box)}` says what that waits for" * hints
         text = f"has waited for {what} for {since}{expires}{hint}"

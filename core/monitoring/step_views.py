@@ -63,8 +63,8 @@ class StepView:
         jobs: The number of its jobs.
         done: The number that completed.
         failed: The number that will not complete unless retried.
-        kind: "step", "sleep", "event", "first" (`wait_first`), "child" or "compensation". For an agent: "model",
-            "tool", or "agent" for its other steps. For a workflow: "jobs".
+        kind: "step", "sleep", "event", "take", "first" (`wait_first`), "child" or "compensation". For an agent:
+            "model", "tool", or "agent" for its other steps. For a workflow: "jobs".
         label: A name for people, such as that of an agent's tool.
         started_ms: The start of its last attempt or of the wait, in Unix milliseconds; None if that is unknown.
         finished_ms: Its end, likewise; None while it is open.

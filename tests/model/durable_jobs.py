@@ -89,6 +89,11 @@ class Run:
     def ask(self, name, event, sent, *, to_root):
         self.call("ask", "asleep in", name, event, sent == "early", to_root)
 
+    def ask_messages(self, name, count, *, late):
+        self.call("ask", "asleep in" if late else "posts", name, f"messages {count}", not late)
+        if not late:
+            self.call("go_on")
+
     def gate(self, name):
         self.call("ask", "gate", name, event := f"{name} {self.label}")
         return event

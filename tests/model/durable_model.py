@@ -78,6 +78,7 @@ class Record:
         self.results, self.errors, self.step_attempts, self.waits, self.sent = {}, {}, Counter(), [], set()
         self.children, self.compensations, self.mailbox, self.stream, self.warnings = {}, {}, {}, [], set()
         self.before, self.earlier_compensations = {}, set()  # `before`: the names stored before each step
+        self.inbox, self.takes = [], set()  # `takes`: those that got messages
         self.has_saved = self.undone = self.retried = self.is_first = False
         self.ending = [label, label + STOPPED]  # the jobs that its ending has waited for or run
 
@@ -246,6 +247,7 @@ class Model:
         self.operations.append(action)
         self.rewind(job, kept)
         if action == "fork":  # F2
+            job.inbox = []
             job.mailbox = {name: event for name, event in job.mailbox.items() if name in job.waits}
             job.stream, job.compensations, job.children = [], {}, {}
         else:  # F3
@@ -255,6 +257,8 @@ class Model:
         self.retry(job)
 
     def rewind(self, job, kept):  # F1
+        if job.takes - kept:
+            job.warnings.add("messages_not_kept")
         job.mailbox = {name: event for name, event in job.mailbox.items() if name in kept or not (
             name in job.waits or (event.taker not in (None, job) and job.children.keys() - kept))}
         job.results = {name: value for name, value in job.results.items() if name in kept}
@@ -606,6 +610,21 @@ class Model:
             one.mailbox.setdefault(names[0], Event(names[0], taker=job))
         return job.mailbox[names[0]]
 
+    def take(self, job, statement, name):  # I1, I2
+        batch = [f"{name} {number}" for number in range(statement.batch)]
+        if not statement.late and name not in job.sent:
+            job.sent.add(name)
+            job.inbox += batch
+        self.begin_wait(job, name)
+        if name not in job.results:
+            if statement.late and len(job.inbox) < statement.count:
+                self.point(job, "asleep in", name, OPERATIONS)
+                self.wake(job)
+                job.inbox += batch
+            job.results[name], job.inbox = job.inbox[:statement.count], job.inbox[statement.count:]
+            job.takes.update([name] * bool(job.results[name]))
+        return job.results[name]
+
     # Children
 
     def start(self, job, code, name, **options):
@@ -669,5 +688,5 @@ STATEMENTS = {
     programs.Step: Model.step, programs.Miswritten: Model.miswritten, programs.Drift: Model.drift,
     programs.Sleep: Model.timer, programs.Receive: Model.receive, programs.Compensate: Model.compensate,
     programs.Emit: Model.emit, programs.ChangeState: Model.change_state, programs.Raise: Model.throw,
-    programs.Child: Model.child, programs.Race: Model.race,
+    programs.Child: Model.child, programs.Race: Model.race, programs.Take: Model.take,
 }

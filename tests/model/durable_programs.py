@@ -71,6 +71,17 @@ class Receive(Statement):
 
 
 @dataclass(frozen=True)
+class Take(Statement):
+    count: int = 1
+    posts: int = 1  # once, before a take that does not sleep
+    late: bool = False  # instead, `count` more than that come once the job sleeps
+
+    @property
+    def batch(self):
+        return self.posts + self.count * self.late
+
+
+@dataclass(frozen=True)
 class Compensate(Statement):
     fails: int = 0
 
@@ -178,7 +189,7 @@ class Generator:
         self.rng, self.transactions, self.numbers = rng, transactions, itertools.count(1)
         self.serial, self.strictness = self.chance(0.3), rng.choice((0, 0.5, 1))
         weights = {Step: 8, Miswritten: 0.6, Drift: 0.6, Sleep: 1, Receive: 4, Compensate: 5, Emit: 2, Raise: 1,
-                   ChangeState: 4 * self.serial, Except: 4, Finally: 2, Loop: 1, Child: 4, Race: 1}
+                   ChangeState: 4 * self.serial, Except: 4, Finally: 2, Loop: 1, Child: 4, Take: 3, Race: 1}
         self.weights = {kind: weight * rng.choice((0.2, 1, 3)) for kind, weight in weights.items()}
         self.statements_left = rng.randint(3, 10)
 
@@ -221,10 +232,11 @@ class Generator:
             Receive: lambda: Receive(name, self.pick("early", "late", "late", "never"), self.chance(0.6),
                                      self.pick("receive", "wait_first", *["wait_for"] * job.is_async),
                                      self.pick("", "approved", "approved")),
+            Take: lambda: Take(name, self.pick(1, 1, 2), self.pick(0, 1, 3), self.chance(0.5)),
             Compensate: lambda: Compensate(name, self.pick(0, 0, 0, 1, ALWAYS)),
             Raise: lambda: Raise(name, self.chance(0.3), self.pick(1, 2, ALWAYS)),
             Except: lambda: Except(name, block(), block(0), self.chance(0.4)),
-            Finally: lambda: Finally(name, block(), block(0, (Sleep, Receive, Drift, Child, Race))),
+            Finally: lambda: Finally(name, block(), block(0, (Sleep, Receive, Take, Drift, Child, Race))),
             Loop: lambda: Loop(name, block(without=(Loop,))),
             Child: lambda: Child(name, self.job(name, depth), self.chance(0.65)),
             Race: lambda: Race(name, self.job(f"{name}_slow", depth), self.job(f"{name}_fast", depth),

@@ -95,6 +95,10 @@ class Writer:
             return [*lines, "try:", f"    run.saw({call})", "except TimeoutError:", "    run.saw('no answer')"]
         return [*lines, f"run.saw({self.call('receive', event, f'timeout={seconds}')} or 'no answer')"]
 
+    def take(self, statement, name):
+        call = self.call("take_many", name, str(statement.count), "None" if statement.late else "0")
+        return [f"run.ask_messages({name}, {statement.batch}, late={statement.late})", f"run.saw({call})"]
+
     def compensate(self, statement, name):
         return [self.call("compensate", name, f"run.bind({statement.name!r}, {name})")]
 
@@ -134,6 +138,7 @@ class Writer:
 
 
 WRITERS = {
+    programs.Take: Writer.take,
     programs.Step: Writer.step, programs.Miswritten: Writer.miswritten, programs.Drift: Writer.drift,
     programs.Sleep: Writer.sleep, programs.Receive: Writer.receive, programs.Compensate: Writer.compensate,
     programs.Emit: Writer.emit, programs.ChangeState: Writer.change_state, programs.Raise: Writer.throw,

@@ -179,6 +179,11 @@ class World:
     def send(self, question):
         label, _, name = question.point
         self.sent.add((self.ids[label], question.point))
+        if question.event.startswith("messages "):
+            with suppress(callboard.NotFound):
+                for number in range(int(question.event.split()[1])):
+                    self.queue.post(self.ids[label], f"{name} {number}")
+            return
         root = label.partition("/")[0]
         to_root = [(root, question.event)] * (question.to_root and self.status(root) not in ENDED)
         for to, event in (*to_root, (label, question.event), (label, f"other {name}")):
@@ -246,6 +251,7 @@ class World:
         pairs = [(f"warnings of {job.label}", job.warnings, warnings)]
         if status == "completed":
             pairs += [(f"result of {job.label}", job.result, view.result),
+                      (f"messages left for {job.label}", job.inbox, self.queue.inbox(view.id).messages),
                       (f"stream of {job.label}", [value for _, value in job.stream], self.stream(view.id))]
         return pairs
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from durable_checks import differences_in_memory, model_of, restarted_models
 
-from callboard.backends.executors.durable import stops
+from callboard.backends.executors.durable import inbox_waits, stops
 from callboard.backends.executors.durable.job_steps import JobSteps
 from callboard.backends.executors.durable.run_state import Call, RunState
 from callboard.backends.executors.durable.step_calls import StepCall
@@ -36,6 +36,8 @@ MUTANTS = {
     "call: a lambda hides the options": (JobSteps, "check_policy", skip),
     "call: a missing await goes unnoticed": (JobSteps, "_check_awaited", skip),
     "event: it counts for every job": (Receiver, "other_owner", lambda *_: ""),
+    "take: the messages stay": (inbox_waits, "Drop", lambda kind, _: restarts.Drop(kind, "")),
+    "take: senders don't learn of the sleep": (inbox_waits.Take, "register", skip),
     "restart: a rerun keeps its answers": (restarts, "_drop_events", lambda _: []),
     "restart: a fork loses its answers": (restarts, "_copy_events", lambda *_: []),
     "restart: the stream is not rolled back": (restarts, "_roll_back_stream", lambda _: restarts.Change()),

@@ -30,6 +30,7 @@ LINK_ROUTES = [(method, "/v1/links/{link}" + rest) for method, rest in [*OF_A_JO
 APPROVAL_ROUTES = [("GET", "/v1/approvals"), *(
     (method, base + rest) for base in ("/v1/jobs/{id}", "/v1/links/{link}")
     for method, rest in [("GET", "/approvals"), ("POST", "/approvals/approved")])]
+MESSAGE_ROUTES = [("POST", "/v1/jobs/{id}/messages"), ("POST", "/v1/links/{link}/messages")]
 FOREVER_MS = 1 << 50
 TOKEN = ApiToken(0, FOREVER_MS, read=True, send=("approved",), cancel=True, name="shop", push=("http.ask",))
 LINK = Link(FOREVER_MS, FOREVER_MS, read=True, send=("approved",), cancel=True, job_id="ours")
@@ -139,10 +140,23 @@ def test_approvals_are_shown_and_answered_only_within_the_grant(http, queue, sig
     assert (not queue.approvals()) == answers
 
 
+@pytest.mark.parametrize(("signed", "status"), [
+    (token(send=("*",)), 200), (token(send=("messages",), tenant="acme"), 200), (token(), 403),
+    (token(send=("*",), tenant="acme2"), 404), (token(send=("*",), push=("x",)), 404),
+    (link(send=("messages",)), 200), (link(), 403), (link(send=("*",), issued_ms=0), 404),
+], ids=count())
+def test_messages_are_posted_only_within_the_grant(http, queue, signed, status):
+    queue.push(apijobs.ask.bind("acme"), id="ours")
+    url = MESSAGE_ROUTES[signed.startswith("cbl_")][1].format(id="ours", link=signed)
+    assert http.post(url, json=1, headers={"Authorization": f"Bearer {signed}"}).status_code == status
+    assert queue.inbox("ours").messages == [1] * (status == 200)
+
+
 def test_the_tables_have_each_route_of_the_document(http):
     paths = http.get("/v1/openapi.json", headers=bearer()).json()["paths"]
     documented = {(method.upper(), path.replace("{name}", "approved")) for path in paths for method in paths[path]}
     tried = {(method, path.partition("?")[0]) for method, path in TOKEN_ROUTES + LINK_ROUTES + APPROVAL_ROUTES}
+    tried |= set(MESSAGE_ROUTES)
     assert documented == tried - {("GET", "/v1/links/{link}/why")}
 
 

@@ -489,6 +489,11 @@ class Scheduler:
             waits = [turn.wait for turn in self._waiting if not turn.is_over]
             if not waits or self._is_busy(to_sleep=True):
                 return False
+            if waits[0].prefix == memory.TAKE and self._is_alone():
+                await self._state.with_retries_async(waits[0].wait_in_slot)
+                self._sort_waiting()
+                if self._ready or self._changed.is_set():
+                    return True
             deadlines = await self._store_deadlines()
             await self._state.with_retries_async(partial(self._waits.announce, waits, deadlines))
             self._sort_waiting()

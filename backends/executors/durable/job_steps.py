@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.durable.async_scheduler import Scheduler
     from callboard.backends.executors.durable.entity_state import EntityState
+    from callboard.backends.executors.durable.inbox_waits import RunInbox
     from callboard.backends.executors.durable.run_state import Call
     from callboard.backends.executors.durable.step_calls import StepCall
     from callboard.backends.executors.durable.stream_writer import StreamWriter
@@ -64,6 +65,7 @@ class JobSteps(RunState):
         self.has_ended = threading.Event()
         self._flow: FlowOfRun | None = None
         self.entity: EntityState | None = None
+        self._inbox: RunInbox | None = None
 
     @contextmanager
     def _calling(self, name: str, threads: int = 0) -> Generator[Call]:
@@ -192,7 +194,7 @@ class JobSteps(RunState):
         """See `Steps`."""
         with self._calling(name) as call:
             stops.wait_for_stopped(self, call)
-            return self._block(_new_wait(verb, call, args))
+            return self._block(self._new_wait(verb, call, args))
 
     def _block(self, wait: Wait) -> Any:
         self.load()
@@ -208,7 +210,7 @@ class JobSteps(RunState):
             self._unawaited.started(awaited)
             with self._calling(name) as call:
                 call.context = copy_context()
-                wait = _new_wait(verb, call, args)
+                wait = self._new_wait(verb, call, args)
                 if call.outer is not None:
                     return await to_thread(self._block, wait)
                 try:
@@ -217,10 +219,34 @@ class JobSteps(RunState):
                 except CancelledError:
                     if self.ending() is None and self.execution.stopped is None and not self.is_over:
                         self._waits.questions.close(wait)  # the job goes on without it
+                        wait.cancel()
                     raise
                 return wait.result()
 
         return self._unawaited.add(awaited, f"a{verb}({name!r})", awaited(), is_wait=True)
+
+    def _new_wait(self, verb: Verb, call: Call, args: Sequence[Any]) -> Wait:
+        if verb not in ("take", "take_many"):
+            return _new_wait(verb, call, args)
+        from callboard.backends.executors.durable.inbox_waits import Take  # noqa: PLC0415 - see the class
+
+        return Take(call, self._own_inbox(), *args)
+
+    def _own_inbox(self) -> RunInbox:
+        from callboard.backends.executors.durable.inbox_waits import RunInbox  # noqa: PLC0415 - see the class
+
+        with self.changed:
+            self._inbox = self._inbox or RunInbox(self)
+            return self._inbox
+
+    def continue_as_new(self) -> None:
+        """See `Steps`."""
+        if not self._own_inbox().stored.is_of_key:
+            self.refuse("continue_as_new is for the reader of a serial key's inbox, and this job was pushed: start it "
+                        "with queue.post(function.bind(...), message)")
+        if (step := self.running_step()) is not None:
+            self.refuse(f"step {step.name!r} calls continue_as_new, and a later run skips the step: call it in the job")
+        self._own_inbox().continues = True
 
     def reply(self, name: str) -> Reply | None:
         """See `Steps`."""
@@ -405,7 +431,7 @@ class JobSteps(RunState):
     @property
     def writes_at_completion(self) -> bool:
         """True if `complete` has something to store."""
-        writes = self.memory.is_saga or self.entity or self.values or self._has_unwritten_reports
+        writes = self.memory.is_saga or self.entity or self._inbox or self.values or self._has_unwritten_reports
         return bool(writes) and self._process == os.getpid()
 
     def complete(self, result: Callable[[], bytes | None] | None) -> None:
@@ -415,6 +441,8 @@ class JobSteps(RunState):
             self.values.commit()
         if self.values is not None or self._has_unwritten_reports:
             self.memory.write()
+        if self._inbox is not None:
+            self._inbox.complete(returned=result is not None)
         if result is not None and self.entity is not None and (state := self.entity.changed()) is not None:
             self.entity.save(state, result())
         if self.memory.is_saga:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from callboard.core.durable.events import Awaited
 
 _WHY: Final = {WaitKind.TIME: "it sleeps", WaitKind.EVENT: "it waits for the event",
-               WaitKind.JOB: "it waits for its run"}
+               WaitKind.JOB: "it waits for its run", WaitKind.MESSAGE: "it waits for a message in"}
 _PREFETCH_MAX: Final = 500
 
 wait_remedy: Final = ContextVar("callboard_wait_remedy", default="wait in the job, between two steps")
@@ -124,7 +124,8 @@ class JobWaits:
             if ids and not self._prefetched:  # one read serves the whole replay
                 names = self._memory.names(memory.EVENT)[:_PREFETCH_MAX]
                 ids += [events.event_id(self._memory.boxes[0], name) for name in names]
-            self.seen.read(ids, [child for wait in waits for child in wait.children()])
+            if not (len(waits) == 1 and waits[0].reads_clock):
+                self.seen.read(ids, [child for wait in waits for child in wait.children()])
             self._prefetched = self._prefetched or bool(ids)
             for wait in waits:
                 wait.review(self.seen)
@@ -146,7 +147,8 @@ class JobWaits:
             else:
                 self.reset_attempts(wait.name)
             wait.is_new = False
-        self._memory.write()
+        if not all(wait.ends_at_once for wait in waits):
+            self._memory.write()
 
     def reset_attempts(self, name: str) -> None:
         """Reset the attempt count if the job has progressed further than before.
@@ -187,6 +189,8 @@ class JobWaits:
                 self._memory.add(memory.AWAITED, pack_numbers(len(awaited)))
             self._memory.write()
             self._store_awaited(awaited)
+            for wait in waits:
+                wait.register()
             self.poll(waits)
 
     def fall_asleep(self, awaited: Sequence[Awaited]) -> Sleeping:

@@ -70,11 +70,13 @@ class Wait:
         is_new: True if no earlier run has begun it.
         error: Its outcome, if that is a new failure.
         begins_unread: True if it needs neither the store's time nor any entry to begin.
+        reads_clock: True if `review` reads the store's time.
+        ends_at_once: True if it is over as it begins, so that the write of its outcome also stores its start.
         questions: Its encoded questions, by the names of their events.
     """
 
     prefix = ""
-    begins_unread = False
+    begins_unread = reads_clock = ends_at_once = False
     questions: Mapping[str, bytes] = MappingProxyType({})
     _timeout: object = None
 
@@ -132,6 +134,12 @@ class Wait:
     def awaited(self) -> list[Awaited]:
         """Return the wake-up conditions to store while the job sleeps."""
         return [Awaited(WaitKind.TIME, self.name, self.begun.since_ms, self.begun.until_ms, self.job_id)]
+
+    def register(self) -> None:
+        """Store what its wake-up needs besides those conditions, after them."""
+
+    def cancel(self) -> None:
+        """Give up an outcome that the job's cancelled task has not received. It does not block."""
 
     def take(self, seen: Seen) -> None:
         """Make its outcome final."""

@@ -6,7 +6,7 @@ import threading
 from types import SimpleNamespace
 
 import pytest
-from customerkit import add_customer, ask, chat, echo, engine_with_files, entries
+from customerkit import add_customer, ask, echo, engine_with_files, entries
 from durable_rig import DAY_S
 
 import callboard
@@ -33,10 +33,11 @@ def test_only_settings_and_bounded_kinds_are_left_when_all_jobs_are_gone(rig, tm
     engine.queue.push(callboard.Workflow().add("asks", ask.bind("x")), id="mailbox")
     send(store, "mailbox~asks", "unread", 1, reach=Reach.EXCLUSIVE)
     add_customer(engine, "acme")
+    engine.queue.post("asleep:acme", "left over")
     written = set(entries(store))
     debounce.push(store, "key", engine.queue.prepare(echo.bind(""), {}), 1.0, request_id="request")
     store.apply_changes([Change([put_counts((), (), store.store_now_ms())])])
-    engine.queue.push(chat.bind("bolt"), id="held")
+    engine.queue.push(echo.bind("bolt"), id="held", serial="held")
     engine.lead()
     outcome = engine.execute(engine.take())._replace(progress=(0.5, ""))
     if how == "purge":

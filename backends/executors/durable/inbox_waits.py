@@ -1,0 +1,214 @@
+"""`job.take`, `job.take_many` and `job.continue_as_new`."""
+
+from __future__ import annotations
+
+import threading
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.backends.executors.durable.step_memory import store_of_jobs
+from callboard.backends.executors.durable.waits import Checkpoint, stale, timeout_at_ms
+from callboard.backends.executors.stop_signal import node_signal
+from callboard.backends.system import NS, boot_ns
+from callboard.core.checks import whole
+from callboard.core.durable.events import Awaited, WaitKind
+from callboard.core.durable.inbox import Inbox, Waiter, ask_messages, box_of, posted_ms
+from callboard.core.durable.restarts import job_like, job_of
+from callboard.core.execution import memory
+from callboard.core.execution.large_results import store_large
+from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_returned
+from callboard.core.execution.slot_wait import SlotWait
+from callboard.core.kv.kinds import INBOX, MAIL
+from callboard.core.kv.values import Change, Drop, InList, Put
+from callboard.core.lifecycle import LIVE
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.backends.executors.durable.run_state import Call, RunState
+    from callboard.backends.executors.durable.waits import Rank, Seen
+    from callboard.core.kv.values import KvEntry
+
+COUNT_MAX: Final = 1_000
+_READ_AHEAD: Final = 32
+
+
+@lru_cache(maxsize=1024)
+def _slot_wait(_name: str) -> SlotWait:
+    return SlotWait()
+
+
+class RunInbox:
+    """One run's view of its inbox. Only this run takes from it, so it can read ahead.
+
+    Attributes:
+        current: The last take that had no stored outcome.
+        last_taken: The name of the last take that got its outcome in this run.
+    """
+
+    def __init__(self, state: RunState) -> None:
+        """Set up the view without reading the store."""
+        self._memory, self._job_id = state.memory, state.context.job_id
+        self.stored = Inbox(box_of(self._job_id, state.context.serial))
+        self.messages: Sequence[KvEntry] = ()
+        self.current: Take | None = None
+        self.last_taken = ""
+        self.continues = False
+
+    def read(self, count: int) -> int:
+        """Read the oldest messages, and return the store's time."""
+        if self._memory.is_unwritten(self.last_taken):
+            self._memory.write()
+        box = self.stored.box  # its count first: one that is too low only wakes the job early
+        found = store_of_jobs().read_entries([InList(INBOX, box), ask_messages(box, max(count, _READ_AHEAD))])
+        self.stored, self.messages = Inbox(box, found.entries[0]), found.entries[1]
+        return found.now_ms
+
+    def _apply(self, *changes: Change, durable: bool = False) -> bool:
+        """Return True if the first change was applied. Raises StaleToken."""
+        fenced = [change._replace(run=self._memory.run) for change in (*changes, Change())]
+        done = store_of_jobs().apply_changes(fenced, durable=durable).done
+        if not done[-1]:
+            raise stale(self._job_id)
+        return done[0]
+
+    def _become_reader(self) -> bool:
+        """Return False if this is a retry or a fork, and the key's reader waits behind it."""
+        store, job_id = store_of_jobs(), self._job_id
+        while (head := self.stored.head) is None or head.reader != job_id:
+            if head is not None and store.job_states([head.reader]).get(head.reader) in LIVE:
+                return False
+            job = job_like(job_of(store, job_id)) if self.stored.is_of_key else None
+            self._apply(self.stored.open(job_id, job, str(self._memory.run[1])))
+            self.read(len(self.messages))
+        return True
+
+    def await_posts(self, name: str, count: int) -> None:
+        """Have the post wake the job that completes `count` messages. Posts in flight retry, and so see this."""
+        while True:
+            wake_at = self.stored.posted + count - len(self.messages) if self._become_reader() else 0
+            inbox, waiter = self.stored, Waiter(self._job_id, name, wake_at, self._memory.awaits_version)
+            lock = inbox.lock()
+            if not self._apply(lock, Change([inbox.put(inbox.waiter_id, waiter),
+                                             *(inbox.put(one.id) for one in lock.expects)])):
+                return
+            self.read(count)  # it was closed meanwhile
+
+    def complete(self, *, returned: bool) -> None:
+        """Store the return of a cancelled take's messages, and that a successor is to follow."""
+        self._memory.write()
+        while self.continues and returned:
+            self.read(0)
+            if not self._become_reader() or (head := (inbox := self.stored).head) is None:
+                return
+            change = Change([inbox.put(inbox.box, head._replace(continues=True))], inbox.unchanged(inbox.box))
+            self.continues = not self._apply(change, durable=True)
+
+
+class Take(Checkpoint):
+    """A wait for messages. One write stores them as its result, and deletes them from the inbox."""
+
+    prefix = memory.TAKE
+    reads_clock = True
+
+    def __init__(self, call: Call, inbox: RunInbox, count: object, timeout: object, *default: Any) -> None:
+        """Create the wait for a list or, with a default, for one message. Raises InvalidArgument."""
+        super().__init__(call)
+        self._inbox, self._timeout, self._default = inbox, timeout, default
+        self._count = whole(count, f"the count of take_many {self.name!r}", 1, COUNT_MAX)
+        self._lock = threading.Lock()
+        self._taken: Sequence[KvEntry] = ()
+        self._is_cancelled = self._ends_run = False
+
+    def restore(self) -> None:
+        """See `Wait`."""
+        super().restore()
+        if self.has_outcome:
+            return
+        other, self._inbox.current = self._inbox.current, self
+        if other is not None and other.name != self.name and other.name in self.state.names and not other.has_outcome:
+            self.state.refuse(f"{self.name!r} takes from the inbox while {other.name!r} does, so the messages' order "
+                              "would be lost: await or cancel one take before the next, or use take_many")
+        self.begins_unread = self._is_complete
+
+    @property
+    def _is_complete(self) -> bool:
+        return len(self._inbox.messages) >= self._count
+
+    def begin(self, now_ms: int) -> None:
+        """Also end a run that always finds messages, before its time limit or its node's shutdown does."""
+        super().begin(max(now_ms, self.memory.now_ms()) if self.begins_unread else now_ms)
+        stop, state = node_signal(), self.state
+        may_sleep = self.begun.until_ms != self.begun.since_ms and not (state.attempts or state.context.at_most_once)
+        if stop is not None and self._inbox.last_taken and may_sleep:
+            self._ends_run = state.left_s() < state.context.timeout_s / 2 or stop.seen(0.0)
+        self.ends_at_once = self._is_complete
+
+    def deadline_ms(self, now_ms: int) -> int | None:
+        """See `Wait`."""
+        return timeout_at_ms(self._timeout, now_ms, f"take {self.name!r}")
+
+    def review(self, seen: Seen) -> None:
+        """Read the inbox."""
+        seen.now_ms = self._inbox.read(self._count)
+
+    def rank(self, seen: Seen) -> Rank | None:
+        """See `Wait`."""
+        if self.has_outcome:
+            return self.done_rank()
+        arrived = (posted_ms(self._inbox.messages[self._count - 1]), 0) if self._is_complete else None
+        return None if self._ends_run else min(filter(None, (arrived, super().rank(seen))), default=None)
+
+    def wait_in_slot(self) -> None:
+        """Poll for a moment: in a conversation, the next message comes sooner than a sleep and a replay take."""
+        stop, wait, begun_ns = node_signal(), _slot_wait(self.state.context.name), boot_ns()
+        if stop is None or not self._inbox.last_taken or self._ends_run or not wait.is_due():
+            return
+        while (pause_s := wait.pause_s((boot_ns() - begun_ns) / NS)) is not None and not stop.seen(pause_s):
+            waited_s = (boot_ns() - begun_ns) / NS
+            self._inbox.read(self._count)
+            if self._is_complete:
+                wait.succeeded(waited_s)
+                return
+        wait.failed()
+
+    def awaited(self) -> list[Awaited]:
+        """See `Wait`."""
+        since_ms, until_ms, _ = self.begun
+        return [Awaited(WaitKind.MESSAGE, self.name, since_ms, since_ms if self._ends_run else until_ms, self.job_id)]
+
+    def register(self) -> None:
+        """See `Wait`."""
+        self._inbox.await_posts(self.name, self._count)
+
+    def take(self, seen: Seen) -> None:
+        """Move the messages into the job's memory. Raises CodecError, and then takes none."""
+        if not self.has_outcome:
+            inbox = self._inbox
+            messages, rest = inbox.messages[: self._count], inbox.messages[self._count :]
+            values = [decode_result(one.data) for one in messages]
+            data = encode_returned(next(iter(values), None) if self._default else values, None)
+            if len(data) > RESULT_MAX_BYTES:  # here, since the memory would delete the messages even if this failed
+                data = store_large(store_of_jobs(), self.memory.run, data, self.name)
+            with self._lock:
+                if self._is_cancelled:
+                    return
+                inbox.messages, inbox.last_taken = (), self.name  # a time limit may interrupt the next lines
+                self.memory.add(memory.MISSED + self.name, b"" if messages else b"+")
+                self.memory.add(self.name, data, *(Drop(MAIL, one.id) for one in messages), timed=True)
+                inbox.messages, self._taken = rest, messages
+        super().take(seen)
+
+    def cancel(self) -> None:
+        """Put back the messages of a task that was cancelled while they were being stored."""
+        with self._lock:
+            self._is_cancelled = True
+            if self._taken:
+                self._inbox.messages = ()
+                self.memory.add(self.name, b"", *(Put(MAIL, one.id, one.data, one.line, one.place)
+                                                  for one in self._taken))
+
+    def value(self) -> Any:
+        """See `Wait`."""
+        is_missed = self._default and self.memory.knows(memory.MISSED + self.name)
+        return self._default[0] if is_missed else decode_result(self.data)

@@ -1,0 +1,171 @@
+"""The write path of a message for an inbox."""
+
+from __future__ import annotations
+
+import os
+import threading
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.checks import text
+from callboard.core.codec import SEALED
+from callboard.core.durable import inbox as inboxes
+from callboard.core.durable.events import event_id
+from callboard.core.durable.inbox import SHARDS, Head, Inbox, ask_job, ask_messages, put_job
+from callboard.core.durable.restarts import job_like
+from callboard.core.errors import Conflict, InvalidArgument, NotFound, QueueFull, UsageError
+from callboard.core.execution.result import LARGE_MAX_BYTES, encode_result
+from callboard.core.execution.run_entries import TOPIC
+from callboard.core.kv.compare_and_set import TRIES_MAX
+from callboard.core.kv.kinds import INBOX
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, KvEntry, Put
+from callboard.core.leader.wakeups import Seen, wake_up
+from callboard.core.lifecycle import LIVE
+from callboard.core.limits.stored_admission import HOLDS
+from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
+from callboard.core.scheduling.debounce import REQUEST, REQUEST_TTL_MS, WAIT_LIST, find_job
+from callboard.core.storage import tags
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.reads.results import unknown
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.durable.inbox import Waiter
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord, JobState, NewJob
+
+_EXPIRED_MAX: Final = 20
+_OTHER_KEY: Final = ("the message was not posted, as its job could not read it: this process has another payload key "
+                     "than the job was pushed with, or only one of the two has a key (CALLBOARD_PAYLOAD_KEY)")
+
+
+class _Sender(threading.local):
+    """The shard of a thread. It changes at a conflict, so concurrent senders soon have one each."""
+
+    shard = 0
+
+
+_sender: Final = _Sender()
+
+
+def post(store: JobStore, to: str | NewJob, value: object, post_id: str | None) -> str:
+    """See `Queue.post`."""
+    data = encode_result(value, "the message")
+    encode_result([value], "the message", LARGE_MAX_BYTES)  # `take_many` nests it once more
+    message = _Post(store, to, data, None if post_id is None else text(post_id, "a message's id"))
+    for _ in range(TRIES_MAX):
+        if reader := message.attempt():
+            return reader
+        _sender.shard = os.urandom(1)[0] % SHARDS
+    raise Conflict(f"other senders came first {TRIES_MAX} times, and the message was not posted: try again")
+
+
+def _box_of_reader(job: NewJob) -> str:
+    if (key := serial_key(job.gate)) is None:
+        raise InvalidArgument(f"job {job.name!r} has no serial key for an inbox to belong to: give it one, as in "
+                              '@callboard.job(serial="cart:{user}"), or push it and post to its id')
+    if job.unique is not None or job.at_most_once:
+        raise InvalidArgument(f"job {job.name!r} can't read a key's inbox with unique= or at_most_once=: a key has one "
+                              "reader anyway, which runs again after each wait; leave the option out")
+    return inboxes.box_of_key(key)
+
+
+def _joined(change: Change, more: Change) -> Change:
+    return more._replace(writes=[*change.writes, *more.writes], expects=[*change.expects, *more.expects])
+
+
+class _Post:
+    """One message on its way."""
+
+    def __init__(self, store: JobStore, to: str | NewJob, data: bytes, post_id: str | None) -> None:
+        self._store, self._to, self._data, self._post_id = store, to, data, post_id
+        self._box = inboxes.box_in(to) if isinstance(to, str) else _box_of_reader(to)
+        self._nonce = os.urandom(12).hex()
+
+    def attempt(self) -> str:
+        """Return the reader's id, or an empty string if another write came first."""
+        store, box, to = self._store, self._box, self._to
+        request = [] if self._post_id is None else [event_id("post", f"{box} {self._post_id}")]
+        asks = (ByIds(REQUEST, request), InList(REQUEST, limit=_EXPIRED_MAX, last=None)) if request else ()
+        found = store.read_entries([InList(INBOX, box), ask_job(box), *asks])
+        entries, stored, earlier, expired = (*found.entries, (), ())[:4]
+        inbox, message_id = Inbox(box, entries), f"{box} {found.now_ms} {self._nonce}"
+        head = inbox.head or Head("", first_message=self._nonce)
+        if earlier and earlier[0].place > found.now_ms:
+            origin = earlier[0].data.decode(errors="replace")
+            if inbox.is_of_key or origin == head.first_message:
+                return head.reader or origin
+        if stored and stored[0].data.startswith(SEALED):
+            raise UsageError(_OTHER_KEY)
+        state = store.job_states([head.reader]).get(head.reader) if head.reader else None
+        if isinstance(to, str):
+            reader, more = to, Change() if to == head.reader and state in LIVE else self._open(inbox, to, state)
+        else:
+            more = self._for_key(inbox, to, state, stored, message_id)
+            reader = more.jobs[0].id if more.jobs else head.reader
+        if self._box != box:
+            return ""
+        self._check_room(inbox, reader)
+        change, waiter = inbox.post(message_id, self._data, _sender.shard)
+        for entry_id in request:
+            origin = reader if inbox.is_of_key else head.first_message
+            put = Put(REQUEST, entry_id, origin.encode(), place=found.now_ms + REQUEST_TTL_MS)
+            change = _joined(change, Change([*(Drop(REQUEST, one.id) for one in expired), put],
+                                            [Expect(REQUEST, entry_id, earlier[0].version if earlier else ABSENT)]))
+        seen = Seen(found.now_ms, {} if state is None else {head.reader: state}, ())
+        return reader if self._write(_joined(change, more), waiter, seen) else ""
+
+    def _open(self, inbox: Inbox, job_id: str, state: JobState | None) -> Change:
+        """Return the change that makes a job its inbox's reader, unless another one is live."""
+        job = self._addressee(job_id)
+        self._box = box = inboxes.box_of(job_id, serial_key(job.gate))
+        return Change() if state in LIVE else inbox.open(job_id, None if box == job_id else job_like(job), self._nonce)
+
+    def _addressee(self, job_id: str) -> JobRecord:
+        if (job := find_job(self._store, job_id)) is None:
+            raise unknown(job_id)
+        if job.name == FLOW_NAME:
+            raise InvalidArgument(f"{job_id} is a workflow, which has no inbox: post to one of its jobs", job_id)
+        if job.state not in LIVE or job.line == WAIT_LIST:
+            why = "is still being debounced" if job.state in LIVE else f"has ended ({job.state.name.lower()})"
+            raise NotFound(f"the message was not posted: job {job_id} {why}", job_id)
+        if job.body.startswith(SEALED):
+            raise UsageError(_OTHER_KEY)
+        return job
+
+    def _for_key(self, inbox: Inbox, job: NewJob, state: JobState | None, stored: Sequence[KvEntry],
+                 message_id: str) -> Change:
+        """Return the change that stores the next reader, and pushes it unless the last one is live."""
+        box, put = inbox.box, put_job(inbox.box, job)
+        if inbox.head is not None and tenant_and_keys(inbox.head.key_spec)[0] != tenant_and_keys(job.gate)[0]:
+            raise Conflict(f"the message was not posted: another tenant's job reads the inbox of "
+                           f"{serial_key(job.gate)!r}; make the tenant a part of the key")
+        change = Change([] if stored and stored[0].data == put.data else [put])
+        if state in LIVE:
+            return change
+        oldest = self._store.read_entries([ask_messages(box, 1)]).entries[0] if inbox.head else ()
+        reader = replace(job, id=inboxes.reader_id(box, self._nonce))
+        tags.index(self._store, [reader])
+        return _joined(change, inbox.start_reader(reader, oldest[0].id if oldest else message_id, state))
+
+    def _check_room(self, inbox: Inbox, reader: str) -> None:
+        """Raise QueueFull, or else renew the inbox's floor if that is too old to show that there is room."""
+        if inbox.posted - inbox.floor >= inboxes.MESSAGES_MAX:
+            (oldest,) = self._store.read_entries([ask_messages(inbox.box, 1)]).entries
+            inbox.floor = max(inbox.floor, oldest[0].place - 1 if oldest else inbox.posted)
+        if inbox.posted - inbox.floor >= inboxes.MESSAGES_MAX:
+            raise QueueFull(f"the message was not posted: {inboxes.MESSAGES_MAX:,} wait for job {reader}; post again "
+                            "when it has taken some (`callboard why` says what it is doing)", reader)
+
+    def _write(self, change: Change, waiter: Waiter | None, seen: Seen) -> bool:
+        """Write the post. A job that is fully asleep is woken in the same transaction, without the leader."""
+        changes = [change]
+        if waiter is not None and not getattr(self._store, "is_stand_in", False) and (
+                wake := wake_up(KvEntry(waiter.job_id, waiter.awaits_version, "", 0, b""), seen)):
+            unless_admitted = [*change.expects, Expect(HOLDS, waiter.job_id, ABSENT)]
+            changes.append(_joined(Change([Drop(*waiter.request()[:2])], unless_admitted), wake))
+        is_posted, *is_woken = self._store.apply_changes(changes, durable=True).done
+        if is_posted and waiter is not None and not any(is_woken):
+            self._store.notify(TOPIC)
+        return is_posted

@@ -1,0 +1,236 @@
+"""The stored inbox of a job or a serial key. `docs/internals/inbox.md` has the rules.
+
+All its entries are in one list, the `box`: the job's id, or a digest of the key, which its readers' ids contain.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from dataclasses import replace
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
+from callboard.core.durable.events import Call, put_call
+from callboard.core.errors import CodecError
+from callboard.core.execution.memory import TAKE
+from callboard.core.kv.kinds import INBOX, MAIL
+from callboard.core.kv.store import scan
+from callboard.core.kv.values import ABSENT, NUMBER_MAX, ByIds, Change, Drop, Expect, InList, Put, Sweep
+from callboard.core.limits.wait_lists import about_of, is_of_tenant
+from callboard.core.records import JobState
+from callboard.core.scheduling.stored_cron import job_data, job_in
+from callboard.core.storage.job_states import IDS_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
+    from callboard.core.records import NewJob
+
+MESSAGES_MAX: Final = 10_000
+SHARDS: Final = 16
+READER: Final = "inbox."
+"""The id prefix of a key's readers."""
+_READER_ID: Final = re.compile(r"inbox\.([0-9a-f]{24})\.[0-9a-f]{16}")
+_OF_KEY: Final = "~"  # no job's id begins with it
+_JOB_POSITION: Final = NUMBER_MAX >> 1
+_JOB_MAX_BYTES: Final = 2 * FRAME_MAX_BYTES
+_DELAY_MAX_S: Final = 3_600
+
+
+class Head(NamedTuple):
+    """The reader of an inbox.
+
+    Attributes:
+        key_spec: That of a key's reader, for a purge or an erasure.
+        first_message: The oldest message when a key's reader was pushed. For a job's inbox, a value that no earlier
+            job with its id had.
+        idle: The number of readers in a row that have ended without taking or continuing.
+    """
+
+    reader: str
+    key_spec: bytes = b""
+    first_message: str = ""
+    idle: int = 0
+    continues: bool = False
+
+
+class Waiter(NamedTuple):
+    """A job that sleeps in a take until `wake_at` messages were posted in all."""
+
+    job_id: str
+    name: str
+    wake_at: int
+    awaits_version: int
+
+    def request(self) -> Put:
+        """Return the write of its wake-up request."""
+        return put_call(Call(self.job_id, TAKE + self.name))
+
+
+def _digest(text: str) -> str:
+    return sha256(text.encode(errors="surrogatepass")).hexdigest()[:24]
+
+
+def box_of_key(key: str) -> str:
+    """Return the box of a serial key."""
+    return _OF_KEY + _digest(key)
+
+
+def box_in(job_id: str) -> str:
+    """Return the box that an id names. Anyone may choose an id, so only `box_of` entitles its job to that."""
+    return _OF_KEY + found[1] if (found := _READER_ID.fullmatch(job_id)) else job_id
+
+
+def box_of(job_id: str, key: str | None) -> str:
+    """Return the box from which a job with this serial key takes."""
+    return box if key and (box := box_of_key(key)) == box_in(job_id) else job_id
+
+
+def reader_id(box: str, seed: str) -> str:
+    """Return the id of a reader of a key's box."""
+    return f"{READER}{box.removeprefix(_OF_KEY)}.{_digest(seed)[:16]}"
+
+
+def ask_messages(box: str, limit: int) -> InList:
+    """Return the query for the oldest messages."""
+    return InList(MAIL, box, limit, last=_JOB_POSITION - 1)
+
+
+def posted_ms(message: KvEntry) -> int:
+    """Return the time of a message's post, which follows the box in its id."""
+    digits = message.id.removeprefix(f"{message.line} ").partition(" ")[0]
+    return int(digits) if digits.isdecimal() else 0
+
+
+def put_job(box: str, job: NewJob | None) -> Put:
+    """Return the write of the next reader. Without one, the entry only shows who has the payload key."""
+    fields = job and job_data(replace(job, id=""))
+    return Put(MAIL, box, encode(fields, max_bytes=_JOB_MAX_BYTES, flat=True), box, _JOB_POSITION)
+
+
+def stored_job(entries: Sequence[KvEntry]) -> NewJob:
+    """Decode what `put_job` wrote for a key. Raises CodecError."""
+    try:
+        return job_in(decode(entries[0].data, max_bytes=_JOB_MAX_BYTES))
+    except (TypeError, LookupError, ValueError) as error:
+        raise CodecError(f"the inbox's next reader can't be read: {error}", cause=error) from error
+
+
+def _fields(entry: KvEntry) -> Any:
+    with suppress(CodecError):  # the next post or take replaces it
+        return decode(entry.data)
+    return None
+
+
+class Inbox:
+    """The `inbox` entries of a box, as they were read.
+
+    Attributes:
+        posted: The number of messages ever posted, which is the sum of its shards.
+        floor: A number of messages that are known to be taken.
+    """
+
+    def __init__(self, box: str, entries: Sequence[KvEntry] = ()) -> None:
+        """Decode the entries."""
+        self.box, self.waiter_id, self.is_of_key = box, f"{box} waiter", box.startswith(_OF_KEY)
+        self.versions = {entry.id: entry.version for entry in entries if entry.id != self.waiter_id}
+        self.head: Head | None = None
+        self.waiter: Waiter | None = None
+        self.counts, self.floor = dict[str, int](), 0
+        for entry in entries:
+            match _fields(entry):
+                case [int(count), int(floor), *_]:
+                    self.counts[entry.id], self.floor = count, max(self.floor, floor)
+                case [str(reader), bytes(key_spec), str(first), int(idle), bool(continues), *_]:
+                    self.head = Head(reader, key_spec, first, idle, continues)
+                case [str(job_id), str(name), int(wake_at), int(version), *_]:
+                    self.waiter = Waiter(job_id, name, wake_at, version)
+                case _:
+                    pass
+        self.posted = sum(self.counts.values())
+
+    def unchanged(self, *ids: str) -> list[Expect]:
+        """Return the conditions that these entries are as they were read."""
+        return [Expect(INBOX, one, self.versions.get(one, ABSENT)) for one in ids]
+
+    def put(self, entry_id: str, fields: Sequence[object] | None = None) -> Put:
+        """Return the write of an entry. Without fields it only gets a new version, so that posts in flight retry."""
+        return Put(INBOX, entry_id, None if fields is None else encode(list(fields)), self.box)
+
+    def lock(self) -> Change:
+        """Return a change that locks the head and all shards in the senders' order, and holds if there are none."""
+        return Change(expects=[Expect(INBOX, one, ABSENT)
+                               for one in (self.box, *(f"{self.box} {shard}" for shard in range(SHARDS)))])
+
+    def open(self, job_id: str, successor: NewJob | None, nonce: str) -> Change:
+        """Return the change that makes an existing job the reader. `successor` is its copy, if it reads for a key."""
+        head = self.put(self.box, Head(job_id, (successor.gate or b"") if successor else b"", nonce))
+        return Change([head] if self.head else [head, put_job(self.box, successor)], self.unchanged(self.box),
+                      owner=job_id)
+
+    def post(self, message_id: str, data: bytes, shard: int) -> tuple[Change, Waiter | None]:
+        """Return the change that appends a message, and the job that it wakes."""
+        number, own, waiter = self.posted + 1, f"{self.box} {shard}", self.waiter
+        others = [] if own in self.versions else [self.box]
+        if waiter is not None and waiter.wake_at - SHARDS <= number < waiter.wake_at:
+            others = list(self.versions.keys() - {own})  # else posts in flight may reach the count unnoticed
+        woken = waiter if waiter is not None and (number >= waiter.wake_at or self.head is None) else None
+        writes: list[Put | Drop] = [Put(MAIL, message_id, data, self.box, number), *map(self.put, others),
+                                    self.put(own, [self.counts.get(own, 0) + 1, self.floor])]
+        if woken is not None:
+            writes += [woken.request(), Drop(INBOX, self.waiter_id)]
+        return Change(writes, self.unchanged(own, *others)), woken
+
+    def continues(self, state: JobState | None) -> bool:
+        """Return True if the reader, which has ended in this state, has asked for a successor."""
+        return self.head is not None and self.head.continues and state not in (JobState.FAILED, JobState.CANCELLED)
+
+    def start_reader(self, job: NewJob, first_message: str, state: JobState | None) -> Change:
+        """Return the change that pushes a reader. `state` is that of the last one, which has ended."""
+        last = self.head or Head("")
+        idle = last.idle + 1 if last.first_message == first_message and not self.continues(state) else 0
+        if idle > 0:
+            job = replace(job, delay_s=max(job.delay_s, min(2.0 ** min(idle - 1, 20), _DELAY_MAX_S)))
+        writes: list[Put | Drop] = [self.put(self.box, Head(job.id, job.gate or b"", first_message, idle))]
+        if self.waiter is not None and self.waiter.job_id == last.reader:
+            writes.append(Drop(INBOX, self.waiter_id))
+        return Change(writes, self.unchanged(self.box), jobs=[job])
+
+    def close(self) -> Change:
+        """Return the change that deletes the inbox, unless a message has come. A retried reader opens it again."""
+        waiter, reader = self.waiter, self.head and self.head.reader
+        wake = [waiter.request()] if waiter is not None and waiter.job_id != reader else []
+        return Change([Sweep(INBOX, self.box), Sweep(MAIL, self.box), *wake], self.unchanged(self.box, *self.versions))
+
+
+def key_inboxes(store: KvStore) -> Iterator[tuple[str, Head]]:
+    """Yield the box and the head of each key's inbox, some perhaps twice."""
+    return ((entry.line, head) for page in scan(store, INBOX, IDS_MAX) for entry in page
+            if (head := Inbox(entry.line, [entry]).head) is not None and head.key_spec)
+
+
+def clear(store: KvStore, box: str) -> bool:
+    """Delete an inbox's messages, and return False if it does not exist. The rest goes when its reader has ended."""
+    sweep = Change([Sweep(MAIL, box, _JOB_POSITION - 1)])
+    return not store.apply_changes([Inbox(box).lock(), sweep], durable=True).done[0]
+
+
+def delete(store: KvStore, box: str) -> None:
+    """Delete an inbox whose reader is being erased."""
+    store.apply_changes([Inbox(box).lock(), Change([Sweep(INBOX, box), Sweep(MAIL, box)])])
+
+
+def purge(store: KvStore, queue: str, tenant: str | None) -> None:
+    """Delete the messages for the readers in a queue, or for a tenant's. Otherwise they would start new readers."""
+    for box, head in key_inboxes(store):
+        if about_of(head.key_spec).queue == queue and (tenant is None or is_of_tenant(head.key_spec, tenant)):
+            clear(store, box)
+
+
+def ask_job(box: str) -> ByIds:
+    """Return the query for what `put_job` wrote."""
+    return ByIds(MAIL, [box])

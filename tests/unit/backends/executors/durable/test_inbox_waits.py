@@ -1,0 +1,250 @@
+"""`take`, `take_many`, `continue_as_new` and `post` in a queue for tests."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import threading
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+from durablekit import as_job, open_lab
+
+import callboard
+from callboard import current_job, testing
+from callboard.backends.executors.durable import inbox_waits
+from callboard.backends.store.encrypted import sealed
+from callboard.core.durable import inbox
+from callboard.core.errors import Conflict, PayloadTooLarge, UsageError
+from callboard.core.kv.kinds import MAIL
+from callboard.core.kv.values import Drop, InList
+from callboard.core.storage.payload_keys import PayloadKeys
+from callboard.fakes.read_only_store import Left, unwritten
+from callboard.why import reason_of
+
+
+@pytest.fixture
+def lab():
+    with open_lab() as made:
+        yield made
+
+
+def two():
+    return [current_job().take("first"), current_job().take("second")]
+
+
+async def atwo():
+    return [await current_job().atake("first"), await current_job().atake("second")]
+
+
+def why(lab, job_id):
+    return reason_of(callboard.Client(), lab.queue.store.job(job_id)).sentence + lab.queue.inbox(job_id).summary
+
+
+def test_timeout_is_stored_and_closes_nothing(lab):
+    def job():
+        own = current_job()
+        return [own.take("now", 0, "none"), own.take_many("some", 3, 10), own.take("null", None, "none")]
+
+    assert lab.start(job) == ["asleep"]
+    lab.queue.post(lab.id, 1)
+    assert all(part in why(lab, lab.id) for part in ("messages ('some')", "callboard post", "1 message is in its"))
+    assert (lab.work(9), lab.work(1)) == ([], ["asleep"])
+    asyncio.run(lab.queue.apost(lab.id, None))
+    testing.drain(lab.queue, check_replay=True)
+    assert lab.finish() == ["none", [1], None]
+    assert [(one.kind, one.state, one.result()) for one in lab.queue.steps(lab.id).values()] == [
+        ("take", "done", value) for value in (None, [1], None)]
+
+
+def test_take_that_loses_a_race_takes_nothing(lab):
+    async def job():
+        with suppress(TimeoutError):
+            lab.did.append(await asyncio.wait_for(current_job().atake("loser"), 100))
+        return await atwo()
+
+    lab.start(job)
+    lab.clock.advance(200)
+    for value in "ab":
+        lab.queue.post(lab.id, value)
+        lab.work()
+    assert (lab.finish(), lab.did) == (["a", "b"], [])
+
+
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_take_that_is_cancelled_during_its_write_puts_the_message_back(lab, monkeypatch, goes_on):
+    write, writing, cancelled = lab.queue.store.apply_changes, threading.Event(), threading.Event()
+
+    def slow_write(changes, *args, **options):
+        if any(isinstance(one, Drop) and one.kind == MAIL for one in changes[0].writes):
+            writing.set()
+            assert cancelled.wait(60)
+        return write(changes, *args, **options)
+
+    async def job():
+        task = asyncio.create_task(current_job().atake("loser"))
+        await asyncio.to_thread(writing.wait, 60)
+        task.cancel()
+        await asyncio.wait([task])
+        cancelled.set()
+        return await atwo() if goes_on else []
+
+    lab.id = lab.queue.push(as_job(job).bind())
+    for value in "ab":
+        lab.queue.post(lab.id, value)
+    monkeypatch.setattr(lab.queue.store, "apply_changes", slow_write)
+    assert lab.finish() + lab.queue.inbox(lab.id).messages == ["a", "b"]
+
+
+async def both_at_once():
+    await asyncio.gather(current_job().atake("a"), current_job().atake("b"))
+
+
+@pytest.mark.parametrize(("function", "error"), [
+    (both_at_once, "while 'a' does"), (lambda: current_job().take_many("a", 1001), "from 1 to 1,000"),
+    (lambda: current_job().continue_as_new(), "this job was pushed"),
+    (lambda: current_job().step("s", two), "within the step")])
+def test_misuse_fails_the_job(lab, function, error):
+    lab.start(function, serial="key")
+    with pytest.raises(callboard.JobFailed, match=error):
+        lab.finish()
+
+
+def test_post_refuses_what_cannot_have_an_inbox(lab):
+    queue, job = lab.queue, as_job(two).bind()
+    for to, error in [(job, "no serial key"), (as_job(two, serial="k", unique="u").bind(), "unique="),
+                      (as_job(two, serial="k", at_most_once=True).bind(), "at_most_once="), ("nobody", "no job has"),
+                      (queue.push(callboard.chain(job)), "is a workflow"),
+                      (queue.push(job, unique=callboard.Unique("d", debounce=5)), "debounced")]:
+        with pytest.raises(callboard.QueueError, match=error):
+            queue.post(to, 1)
+    with pytest.raises(callboard.InvalidArgument, match="transaction"):
+        queue.post(queue.push(job), 1, connection=object())
+    with pytest.raises(PayloadTooLarge):
+        queue.post(queue.push(job), bytes(64 << 10))
+
+
+def test_another_tenant_neither_posts_nor_takes_by_a_chosen_id(lab):
+    reader = lab.queue.post(as_job(two, serial="k", tenant="a", delay=60).bind(), "private")
+    with pytest.raises(Conflict, match="another tenant"):
+        lab.queue.post(as_job(two, serial="k", tenant="b").bind(), 1)
+    lab.id = lab.queue.push(as_job(two).bind(), id=reader[:-16] + "0" * 16)
+    for value in "ab":
+        lab.queue.post(lab.id, value)
+    lab.work()
+    assert (lab.queue.result(lab.id, 0), lab.queue.inbox(reader).messages) == (["a", "b"], ["private"])
+
+
+def test_full_inbox_refuses_until_messages_are_taken(lab, monkeypatch):
+    monkeypatch.setattr(inbox, "MESSAGES_MAX", 3)
+    lab.start(lambda: (two(), current_job().receive("end")))
+    for room in (3, 2):
+        for value in range(room):
+            lab.queue.post(lab.id, value)
+        with pytest.raises(callboard.QueueFull, match="3 wait"):
+            lab.queue.post(lab.id, "more")
+        assert lab.queue.inbox(lab.id, limit=1).count == 3
+        lab.work()
+
+
+def test_large_batch_is_taken_whole(lab):
+    lab.start(lambda: sum(map(len, current_job().take_many("all", 5))))
+    for _ in range(5):
+        lab.queue.post(lab.id, bytes(65_000))
+    assert lab.finish() == 325_000
+
+
+def test_readers_that_take_nothing_are_delayed_ever_longer(lab):
+    lab.queue.post(as_job(lambda: lab.did.append(lab.queue.store.store_now_ms()), serial="k").bind(), 1)
+    testing.drain(lab.queue, max_jobs=15, delayed=True)
+    assert [round((b - a) / 1000) for a, b in itertools.pairwise(lab.did)] == [min(2**n, 3600) for n in range(14)]
+    lab.work()
+    assert "15 reader(s) in a row ended without taking" in why(lab, lab.queue.store.pushed[-1].id)
+
+
+def test_next_reader_follows_once_its_queue_has_room():
+    queue = testing.memory_queue(clock := testing.FakeClock(), max_jobs=1, cron=False)
+    queue.cancel(reader := queue.post(as_job(two, serial="k").bind(), 1))
+    queue.later(5, as_job(lambda: None).bind())
+    testing.drain(queue)
+    assert queue.inbox(reader).summary == "1 message is waiting for the next reader"
+    for _ in range(2):
+        clock.advance(6)
+        testing.drain(queue)
+    assert (queue.inbox(reader).count, queue.inbox(queue.store.pushed[-1].id).messages) == (0, [1])
+
+
+def test_reader_continues_with_the_keys_state_after_each_timeout(lab):
+    def plan():
+        job = current_job()
+        job.state["plan"] = job.take("change", 30, job.state.get("plan"))
+        if job.step("bill", lab.do, job.state["plan"]) != "stop":
+            job.continue_as_new()
+
+    reader = as_job(plan, serial="plan").bind()
+    lab.queue.post(reader, "gold")
+    for after_s in (0, 30, 30):
+        lab.work(after_s)
+    lab.id = lab.queue.post(reader, "stop")
+    lab.finish()
+    assert lab.did == ["gold", "gold", "gold", "stop"]
+
+
+def test_fork_of_a_cancelled_reader_keeps_what_it_took_and_reads_on(lab):
+    first = lab.queue.post(reader := as_job(two, serial="k").bind(), "a")
+    lab.work()
+    lab.queue.cancel(first)
+    lab.id = lab.queue.fork(first)
+    lab.work()
+    assert (lab.queue.post(reader, "b"), lab.finish()) == (lab.id, ["a", "b"])
+
+
+def test_fork_reads_on_when_the_reader_behind_it_is_cancelled(lab):
+    first = lab.queue.post(reader := as_job(lambda: [*two(), current_job().take("third")], serial="k").bind(), "a")
+    lab.work()
+    lab.queue.cancel(first)
+    lab.id = lab.queue.fork(first)
+    lab.work()
+    inbox.delete(lab.queue.store, inbox.box_of_key("k"))  # as if the next post had come before the fork's first run
+    behind = lab.queue.post(reader, "b")
+    lab.queue.rerun(lab.id, "second")
+    lab.work()
+    lab.queue.cancel(behind)
+    lab.work()
+    assert (lab.queue.post(reader, "c"), lab.finish()) == (lab.id, ["a", "b", "c"])
+
+
+def test_rerun_warns_of_the_messages_that_it_drops(lab):
+    lab.start(two)
+    lab.queue.post(lab.id, "a")
+    lab.work()
+    lab.queue.rerun(lab.id, "first")
+    assert [one.code for one in lab.queue.job(lab.id).warnings] == ["messages_not_kept"]
+
+
+@pytest.mark.parametrize("function", [two, atwo])
+def test_busy_job_ends_its_run_between_two_takes_when_its_node_stops(lab, monkeypatch, function):
+    monkeypatch.setattr(inbox_waits, "node_signal", lambda: SimpleNamespace(seen=lambda _: True))
+    lab.start(function)
+    for value in "ab":
+        lab.queue.post(lab.id, value)
+    assert (lab.work() + lab.work(60), lab.finish()) == (["asleep", "completed"], ["a", "b"])
+
+
+def test_messages_and_readers_are_encrypted_and_need_the_key(lab):
+    pytest.importorskip("cryptography")
+    queue = callboard.Queue(sealed(lab.queue.store, PayloadKeys(["k" * 32])), "memory://")
+    reader = queue.post(bound := as_job(lambda text: text, serial="k").bind("secret"), "secret")
+    assert "secret" not in repr(lab.queue.store.read_entries([InList(MAIL, inbox.box_in(reader))]))
+    assert (queue.inbox(reader).messages, "encrypted" in lab.queue.inbox(reader).unreadable) == (["secret"], True)
+    for to in (reader, bound, queue.push(bound)):
+        with pytest.raises(UsageError, match="payload key"):
+            lab.queue.post(to, 1)
+
+
+def test_inline_queue_runs_the_reader_and_a_replay_posts_nothing():
+    with testing.inline() as queue:
+        reader, lines = queue.post(as_job(two, serial="k").bind(), "a"), []
+        callboard.Queue(unwritten(queue.store, Left(lines.append)), "memory://").post(reader, "replayed", id="m")
+        assert (queue.result(queue.post(reader, "b"), 0), lines) == (["a", "b"], ["not posted: a message"])
