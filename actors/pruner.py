@@ -40,6 +40,8 @@ _REST_MIN_S: Final = 0.05
 CHECK_S: Final = 60.0
 """Interval between routine checks."""
 _FILES_BUSY_S: Final = 1.0
+_LATE_MAX_S: Final = 1.0
+"""Long rounds delay a batch. The following pauses make up for this much."""
 _WARN_AGAIN_S: Final = 900.0
 _QUEUES_S: Final = 3_600.0
 """Interval between checks for unused queues."""
@@ -200,6 +202,7 @@ class Pruner:
         """Start with a small batch, like the `Assigner`."""
         self._parts = parts
         self._most = batch_size.FIRST
+        self._due_s = math.inf
         self._pruned = 0
         self._logged_s = 0.0
         self._approvals, self._approvals_position = SweepPacer(parts, CHECK_S), 0
@@ -254,7 +257,9 @@ class Pruner:
             self._parts.emit(DISPATCHER, "dispatcher.pruned", jobs=self._pruned)
             self._pruned, self._logged_s = 0, now_s
         span_s = min(scan.finished.span_s, scan.failed.span_s)
-        return batch_size.prune_pause_s(now_s - started_s, span_s) if more else math.inf
+        late_s = min(max(0.0, started_s - self._due_s), _LATE_MAX_S)
+        self._due_s = now_s + batch_size.prune_pause_s(now_s - started_s, span_s) - late_s if more else math.inf
+        return max(0.0, self._due_s - now_s)
 
     def _expire_states(self, epoch: Epoch, cursor: Sequence[KvEntry], now_ms: int) -> float:
         clock, states = self._parts.clock, 0

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 from kit import eventually
 
+from callboard import testing
+from callboard.actors.pruner import Pruner
 from callboard.backends.store.memory import MemoryStore
+from callboard.core.config import NodeConfig
 from callboard.core.errors import StoreUnavailable
 from callboard.core.leader import batch_size
-from callboard.core.records import JobState
+from callboard.core.records import Epoch, JobState
 from callboard.core.storage.retention import Retention
 
 KEPT = 400
@@ -52,6 +57,24 @@ def test_a_leader_that_prunes_a_batch_now_and_then_is_caught(bench, monkeypatch)
     monkeypatch.setattr(batch_size, "prune_pause_s", lambda *_: 30.0)
     with pytest.raises(AssertionError):
         check_a_leader_prunes_until_nothing_is_over(bench, patience_s=1.0)
+
+
+def test_pruning_outruns_the_jobs_although_rounds_delay_each_batch(monkeypatch):
+    store, jobs_per_s, pruned = testing.memory_queue().store, 5_700, []
+
+    def prune(_epoch, limit, scan):
+        store.clock.advance(limit * 80e-6)
+        scan.finished.span_s, scan.more = limit / jobs_per_s, True
+        pruned.append(limit)
+        return limit
+
+    monkeypatch.setattr(store, "prune", prune)
+    pruner = Pruner(SimpleNamespace(store=store, clock=store.clock, config=NodeConfig("n", ()),
+                                    emit=lambda *_, **__: None))
+    until_s = store.clock.boot_s() + 30
+    while store.clock.boot_s() < until_s:
+        store.clock.advance(pruner.prune(Epoch(1, "boot")) + 0.2)
+    assert sum(pruned) > 1.25 * jobs_per_s * 30
 
 
 def test_a_leader_whose_store_fails_at_large_batches_goes_on_with_smaller_ones(bench, monkeypatch):
