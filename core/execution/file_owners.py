@@ -100,9 +100,8 @@ def renew_marker(store: KvStore, files: ResultFiles, *, in_use: bool) -> None:
     for name in new:
         files.write(name, b"marker")
     write = Put(FILE_OWNERS, files.owner, new[0].encode()) if new else Drop(FILE_OWNERS, files.owner)
-    store.apply_changes([Change([write], [_unchanged(files.owner, marker)])], durable=True)
-    # Read back: a write that was repeated after a lost reply counts as refused.
-    for name in filter(is_name, {*new, *_words_in(marker)}.difference(_words_in(_marker(store, files)))):
+    (done,) = store.apply_changes([Change([write], [_unchanged(files.owner, marker)])], durable=True).done
+    for name in filter(is_name, _words_in(marker) if done else new):
         files.remove(name)
 
 
