@@ -119,7 +119,9 @@ def _waiting_job(store: JobStore, row: JobRecord) -> WaitingJob | None:
     own = about_of(first[ahead].about).keys if ahead < len(first) else ()
     keys = read_keys(store, filter(None, (key_of_list(row.line), *own)))
     return WaitingJob(row.line, row.place, list(keys.rows.values()), ahead, own,
-                      _turn_before(store, row) if serial_of_list(row.line) else "")
+                      _turn_before(store, row) if serial_of_list(row.line) else "",
+                      *(about_of(spec or b"").cost(key_of_list(row.line) or "")
+                        for spec in (row.gate, first[0].about if first else row.gate)))
 
 
 def _last_step_down(client: Client) -> str:

@@ -12,6 +12,7 @@ Plain arguments are `{"a": {name: value}}`. Everything else has its own key, whi
 | `r` | arguments that are results of workflow steps (`core/workflows/inputs.py`) |
 | `p` | a Celery or Django task's positional parameter names, by which the dashboard masks `args` |
 | `f` | the job is a fork (`core/durable/restarts.py`) |
+| `L` | the costs under its limit keys, where they are not 1 |
 | `T` | a workflow's encrypted tags (`backends/store/encrypted.py`) |
 
 The rest are options (`core/definitions/options.py`).
@@ -30,7 +31,7 @@ from callboard.core.definitions.annotations import check_plain
 from callboard.core.definitions.options import CARRIED, JobOptions
 from callboard.core.definitions.time_zones import ZonedPacker, with_zones
 from callboard.core.errors import CodecError, InvalidArgument, Unserialisable
-from callboard.core.limits.key_spec import Tenant
+from callboard.core.limits.key_spec import Tenant, costs_of, keys_of, merge_costs
 from callboard.core.workflows.inputs import Input, inputs_of
 
 if TYPE_CHECKING:
@@ -85,7 +86,8 @@ def body_packer() -> msgpack.Packer:
 
 def carried(options: JobOptions) -> dict[str, Any]:
     """Return the options that are stored in a job's body, under their body keys."""
-    return {option.body: _plain(value) for option in CARRIED if (value := getattr(options, option.field)) is not None}
+    found = {option.body: _plain(value) for option in CARRIED if (value := getattr(options, option.field)) is not None}
+    return {**found, "L": dict(merge_costs(options.costs))} if options.costs else found
 
 
 def _plain(value: Any) -> Any:
@@ -300,11 +302,13 @@ def read_body(body: bytes) -> Body:
 def _read_more(found: dict[str, Any], arguments: dict[str, Any]) -> Body:
     options: dict[str, Any] = {}
     for key, given in found.items():
-        if given is not None and (option := _OPTIONS.get(key)) is not None:
-            try:
+        try:
+            if given is not None and (option := _OPTIONS.get(key)) is not None:
                 options[option.field] = option.check(given)
-            except InvalidArgument as error:
-                raise CodecError(f"the job's body has a bad option: {error}", cause=error) from error
+            elif key == "L" and keys_of(given):
+                options["costs"] = costs_of(given)
+        except InvalidArgument as error:
+            raise CodecError(f"the job's body has a bad option: {error}", cause=error) from error
     if _HOW.isdisjoint(found):
         return Body(arguments, options)
     by_place, types, zones, first = found.get("c", 0), found.get("y", {}), found.get("z", []), found.get("i")

@@ -72,7 +72,8 @@ def _echo_keys(views: Sequence[KeyView], now_ms: int) -> None:
         hint('no key is in use; a job has one by limit="stripe"')
         return
     table(["KEY", "WAITING", "SINCE", "RUNNING", "LIMIT", "CALLED BY"], [
-        [one.name, f"{one.waiting:,}", ago(now_ms, one.since_ms) or "-", f"{one.running:,}", one.numbers,
+        [one.name, f"{one.waiting:,}", ago(now_ms, one.since_ms) or "-",
+         f"{one.running:,}" + (f" (cost {one.cost:,})" if one.cost else ""), one.numbers,
          ", ".join(one.callers) or "-"] for one in views], cut={"CALLED BY": 20})
     for one in views:
         if one.stop is not None:
@@ -170,7 +171,8 @@ def start(name: str, *, as_json: bool, **flags: Any) -> None:
 
 def _plain(one: KeyView) -> dict[str, Any]:
     return {"key": one.name, "waiting": one.waiting, "since": instant(one.since_ms) or None, "running": one.running,
-            "limit": one.limit and one.limit._asdict(), "called_by": list(one.callers), "stop": _stop(one.stop)}
+            "limit": one.limit and one.limit._asdict(), "called_by": list(one.callers), "stop": _stop(one.stop),
+            **({} if one.cost is None else {"cost": one.cost})}
 
 
 def _stop(one: KeyStop | None) -> dict[str, Any] | None:

@@ -146,7 +146,7 @@ class TaskBackend(BaseTaskBackend):
         found = list(super().check(**kwargs))
         try:
             parse_options(self.options, allowed=[name for name in OPTIONS if name in PUSH_OPTIONS],
-                          what=f'TASKS["{self.alias}"]["OPTIONS"]')
+                          what=f'TASKS["{self.alias}"]["OPTIONS"]', is_definition=True)
         except UsageError as error:
             found.append(checks.Error(error.message, id="callboard.E003"))
         return found

@@ -16,7 +16,7 @@ from callboard.core.definitions.named_arguments import named_arguments
 from callboard.core.definitions.options import CARRIED, STORED, check_options, parse_options, patterns_in
 from callboard.core.definitions.signature_compat import AS
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, costs_of, merge_costs, pack_about
 from callboard.core.records import NewJob, UniqueUntil
 from callboard.core.storage.batches import SHARES_MAX_BYTES, batchable
 from callboard.core.storage.ids import COUNTS, FLOW_NAME, MEMBER
@@ -95,6 +95,7 @@ def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str,
         elif name in spec.types and isinstance(found.get(name), list | dict):  # a spec calls list[Model] just "list"
             kinds[name] = AS_ANNOTATED
     check_options(spec.options, (*STORED, *CARRIED))
+    costs_of(dict(spec.options.costs or ()), has_patterns=True)
     parsed = parse_options(given)
     options = parsed.over(spec.options)
     if (patterns := patterns_in(spec.options, parsed)) is not None:
@@ -189,7 +190,7 @@ class JobTemplate:
             stored_ttl_s(options.result_ttl_s),
             None if options.limit is None and options.tenant is None and options.serial is None else pack_about(
                 KeySpec(self._queue, options.limit or (), options.tenant, options.priority or 0, _may_wait(options),
-                        options.serial or "")),
+                        options.serial or "", "", merge_costs(options.costs) if options.costs else ())),
             False,
             options.eta_ms,
         )

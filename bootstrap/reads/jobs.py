@@ -15,7 +15,7 @@ from callboard.core.errors import CodecError, NotFound, Unsealed
 from callboard.core.execution.job_warnings import read_warnings
 from callboard.core.execution.result import decode_result, is_lost, reference_in
 from callboard.core.kv.values import NUMBER_MAX
-from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
+from callboard.core.limits.wait_lists import about_of, serial_key, tenant_and_keys
 from callboard.core.monitoring.job_filter import STATES as STATES  # noqa: PLC0414 - for the lists of jobs
 from callboard.core.monitoring.sleepers import due_ms_of
 from callboard.core.records import JobState
@@ -273,13 +273,17 @@ def shown_options(record: JobRecord) -> dict[str, Any]:
                               "serial": serial_key(record.gate)}
     shown = {option.name: list(values.get(option.field, ())) if option.kind == "words" else values.get(option.field)
              for option in CARRIED if option.name != "headers"}
+    if costs := about_of(record.gate or b"").costs:
+        shown["costs"] = dict(costs)
     return {"tenant": shown.pop("tenant"), "keys": shown.pop("limit"), "serial": shown.pop("serial"), **shown}
 
 
 def option_texts(record: JobRecord) -> dict[str, str]:
     """Return those of `shown_options` that are set, as text."""
+    shown = shown_options(record)
+    shown["costs"] = [f"{cost:,} under {key}" for key, cost in shown.get("costs", {}).items()]
     return {name: ", ".join(cast("list[str]", value)) if isinstance(value, list) else str(value)
-            for name, value in shown_options(record).items() if value not in (None, [])}
+            for name, value in shown.items() if value not in (None, [])}
 
 
 def progress_text(view: JobView) -> str:

@@ -47,6 +47,7 @@ class KeyView(NamedTuple):
         worst: For a prefix, the keys with the most waiting jobs, and their counts.
         holding: The number of admitted jobs. `running` of them are on a node.
         callers: Job names from a sample of waiting and running jobs, the most common first.
+        cost: The admitted jobs' total cost; None if they and the first waiting jobs all cost 1.
     """
 
     name: str
@@ -59,6 +60,7 @@ class KeyView(NamedTuple):
     holding: int = 0
     running: int = 0
     callers: tuple[str, ...] = ()
+    cost: int | None = None
 
     @property
     def family(self) -> bool:
@@ -134,9 +136,20 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
     keys = read_keys(store, listed, list(waits.keys.rows.values())) if listed else waits.keys
     callers = _callers(store, {name: [*sorted(holders.get(name, ()))[:_SOME], *_waiters(waits, name)]
                                for name in listed})
-    views = tuple(_view(bare_view(name, keys), waits, holders.get(name, ()), states)._replace(callers=callers[name])
-                  for name in listed)
+    costs = _costs([entry.data for entry in entries if uses_key(entry.place)], waits, names)
+    views = tuple(_view(bare_view(name, keys), waits, holders.get(name, ()), states)
+                  ._replace(callers=callers[name], cost=costs.get(name)) for name in listed)
     return KeyUses(waits, keys, views, held, states, _left_out(waits, len(order) - len(listed), len(entries)))
+
+
+def _costs(held: Sequence[bytes], waits: KeyWaits, names: Names) -> dict[str, int]:
+    """Return the total cost of the `held` key specs, for each name whose jobs have costs."""
+    totals: Counter[str] = Counter()
+    for about in map(about_of, held):
+        for key in about.keys:
+            totals[names.of(key)] += about.cost(key)
+    specs = {*held, *(one.gate or b"" for head in waits.heads.values() for one in head)}
+    return {names.of(key): totals[names.of(key)] for spec in specs for key, _ in about_of(spec).costs}
 
 
 def _waiters(waits: KeyWaits, name: str) -> list[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.body import read_body
@@ -13,7 +13,7 @@ from callboard.core.definitions.calls import fields_of
 from callboard.core.definitions.definition import BoundJob, JobDefinition
 from callboard.core.errors import InvalidArgument, UsageError
 from callboard.core.job import Job
-from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
+from callboard.core.limits.wait_lists import about_of, serial_key, tenant_and_keys
 from callboard.core.registry import arguments_of, registry
 from callboard.jobs import FunctionJob
 from callboard.testing.queues import store_of
@@ -50,6 +50,7 @@ class PushedJob:
         tenant: The tenant's name, or None.
         keys: The keys of the job's `limit`, sorted.
         serial: The serial key, or None.
+        costs: The job's cost under each key where that is not 1.
     """
 
     id: str
@@ -68,6 +69,7 @@ class PushedJob:
     tenant: str | None = None
     keys: tuple[str, ...] = ()
     serial: str | None = None
+    costs: dict[str, int] = field(default_factory=dict[str, int])
 
     def __str__(self) -> str:
         """Return a one-line summary."""
@@ -87,7 +89,7 @@ class PushedJob:
         if self.tenant is not None:
             parts.append(f"tenant {self.tenant!r}")
         if self.keys:
-            parts.append(f"limit {', '.join(self.keys)}")
+            parts.append(f"limit {', '.join(self.keys)}" + (f" with costs {self.costs}" if self.costs else ""))
         if self.serial is not None:
             parts.append(f"serial {self.serial!r}")
         return ", ".join(parts)
@@ -221,7 +223,7 @@ def _pushed(job: NewJob) -> PushedJob:
     headers, tags = options.get("headers", {}), options.get("tags", ())
     return PushedJob(job.id, job.name, job.queue, arguments, headers, job.delay_s, job.priority, job.unique,
                      job.max_attempts, job.timeout_s, tags, job.at_most_once, job.expires_s, *tenant_and_keys(job.gate),
-                     serial_key(job.gate))
+                     serial_key(job.gate), dict(about_of(job.gate or b"").costs))
 
 
 def _matching(everything: list[PushedJob], wanted: _Wanted) -> list[PushedJob]:

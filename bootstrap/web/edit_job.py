@@ -15,6 +15,7 @@ from callboard.core.definitions.options import CARRIED, HEADERS_MAX, STORED, Job
 from callboard.core.definitions.typed_values import without_unset
 from callboard.core.errors import CodecError, Conflict, InvalidArgument, NotFound, QueueError
 from callboard.core.lifecycle import FINISHED
+from callboard.core.limits.key_spec import limit_option
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.registry import registry
 from callboard.core.scheduling.debounce import find_job
@@ -160,6 +161,8 @@ def _options(context: PageContext, job: JobRecord, body: Body) -> dict[str, Any]
     made = _made_of_arguments(context, job.name, body)
     carried = {option.name: value for option in CARRIED
                if (value := body.options.get(option.field)) != getattr(made, option.field)}
+    if "limit" in carried or body.options.get("costs") != made.costs:
+        carried["limit"] = limit_option(body.options.get("limit"), body.options.get("costs"))
     # A record has a unique key without its rule, so that comes from the definition, like what a record lacks.
     stored = {option.name: getattr(job, option.field, None) for option in STORED if option.name != "unique"}
     return {**stored, **carried, "delay": 0, "headers": headers}

@@ -224,7 +224,7 @@ def line_of(context: PageContext, view: KeyView, keys: Keys) -> KeyLine:
     period = period_of(context)
     began = [step.keys.get(view.name, KeyUse()).began for step in period.steps]
     before = [step.keys.get(view.name, KeyUse()).began if step.keys else None for step in period.before]
-    most = None if view.family else view.limit.running if view.limit else 1
+    most = None if view.family or view.cost is not None else view.limit.running if view.limit else 1
     forms: tuple[tuple[str, str], ...]
     if own is None:
         forms = (("stop", "Stop…"), ("numbers", "Allow more…"))
@@ -250,6 +250,8 @@ def _about(view: KeyView) -> str:
     if view.family:
         parts.append(f"{view.numbers} for each" + (f" of {view.keys:,} keys" if view.keys > 1 else " key"))
         parts += [f"{key} holds {jobs:,} up" for key, jobs in view.worst[:1] if jobs > 1 or view.keys == 1]
+    elif view.cost is not None:
+        parts.append(f"admitted jobs cost {view.cost:,}; the limit is {view.numbers}")
     elif view.limit is not None and view.limit.rate is not None:
         parts.append(f"{view.limit.rate:,} begin in {view.limit.per_s:g} s")
     if view.holding > view.running and view.stop is None:

@@ -9,7 +9,7 @@ from callboard.core.body import body_packer, carried
 from callboard.core.definitions.options import OPTIONS, WORKFLOW_OPTIONS, parse_options
 from callboard.core.errors import InvalidArgument
 from callboard.core.execution.result import encode_result
-from callboard.core.limits.key_spec import keys_of, pack_about, unpack_about
+from callboard.core.limits.key_spec import keys_of, limit_option, merge_costs, pack_about, unpack_about
 from callboard.core.records import RESULT_TTL_S
 from callboard.core.storage.ids import FLOW_NAME, MEMBER, SINGLE, id_in_step
 from callboard.core.workflows.inputs import INPUTS, Input, Source, StepResult, pack_inputs
@@ -20,7 +20,7 @@ from callboard.queue import template_of
 from callboard.workflows.steps import results_in, with_results
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterator, Mapping
 
     from callboard.core.definitions.definition import BoundJob
     from callboard.core.records import NewJob
@@ -106,7 +106,7 @@ class FlowPush:
                               expires_s=None if new.expires_s is None else new.expires_s + start_s)
 
     def _jobs_of(self, step: AddedStep, source_of: Callable[[StepResult], Source]) -> Iterator[NewJob]:
-        given, keys = {**self._shared, **step.options}, self._options.limit
+        given, keys = {**self._shared, **step.options}, limit_option(self._options.limit, self._options.costs)
         templates: dict[int, JobTemplate] = {}  # by identity, as for push_many
         packer = body_packer()
         for job in step.jobs:
@@ -124,10 +124,11 @@ class FlowPush:
             yield _with_keys(new, keys) if own_keys and keys else new
 
 
-def _with_keys(job: NewJob, keys: Sequence[str]) -> NewJob:
-    """Return the job with the workflow's limit keys added to its own."""
+def _with_keys(job: NewJob, limit: Mapping[str, int | str]) -> NewJob:
+    """Return the job with the workflow's limit keys and costs added to its own."""
     about = unpack_about(job.gate or b"")
-    return replace(job, gate=pack_about(about._replace(keys=keys_of(sorted({*about.keys, *keys})) or ())))
+    return replace(job, gate=pack_about(about._replace(keys=keys_of(sorted({*about.keys, *limit})) or (),
+                                                       costs=merge_costs([*about.costs, *limit.items()]))))
 
 
 def _apart(job: BoundJob, source_of: Callable[[StepResult], Source]) -> tuple[BoundJob, dict[str, Input]]:

@@ -18,6 +18,7 @@ from callboard.core.errors import (
     StaleToken,
     StoreUnavailable,
 )
+from callboard.core.limits.key_spec import limit_option
 from callboard.core.records import RESULT_TTL_S
 from callboard.core.storage import tags
 from callboard.core.storage.ids import MEMBER, flow_of, step_of
@@ -114,7 +115,8 @@ class RunningWorkflow:
     def _of_all(self) -> dict[str, Any]:
         """The options of the workflow's push that added jobs inherit."""
         options = read_body(self._body).options if self._body else {}
-        return {name: options[name] for name in ("tenant", "limit") if name in options}
+        return {name: limit_option(options[name], options.get("costs")) if name == "limit" else options[name]
+                for name in ("tenant", "limit") if name in options}
 
     def _add_alone(self, name: str, steps: Sequence[StepPlan], jobs: Sequence[NewJob]) -> None:
         """Add one job or workflow. A retry recognises it by its name alone."""

@@ -11,7 +11,7 @@ from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.definitions.options import STORED, check_options
 from callboard.core.errors import CodecError, InvalidArgument, PayloadTooLarge
 from callboard.core.execution.runs import SLOTS_MAX
-from callboard.core.limits.key_spec import KEY_MAX
+from callboard.core.limits.key_spec import COST_MAX, KEY_MAX
 from callboard.core.messages import (
     ADMIN_COMMANDS,
     LONG_COMMANDS,
@@ -49,7 +49,7 @@ PUSH_MAX: Final = 1_000
 FORGET_MAX: Final = 500
 """Limit of the jobs in one ForgetFailed or RetryJobs, so that nobody else waits long for its transaction."""
 DEPTH_MAX: Final = 2**53
-KEY_JOBS_MAX: Final = 1_000_000
+KEY_JOBS_MAX: Final = COST_MAX
 """The largest concurrency limit or rate of a key."""
 ID_LOGGED_MAX: Final = 1_000
 """The maximum length of an id in a command, in characters."""

@@ -21,7 +21,8 @@ from callboard.core.body import encode_body, read_body
 from callboard.core.checks import NAME_MAX, did_you_mean
 from callboard.core.definitions.options import TAG_MAX, JobOptions, keys_in, tags_of
 from callboard.core.errors import InvalidArgument, InvalidJob
-from callboard.core.limits.key_spec import KEY_MAX, keys_of
+from callboard.core.limits.key_spec import COST_MAX, KEY_MAX, keys_of, merge_costs
+from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -110,6 +111,7 @@ def _each(options: JobOptions, of_limit: Callable[[str], str], of_unique: Callab
     """Return the options with each key transformed by the function for its kind."""
     limit, unique, tenant = options.limit, options.unique, options.tenant
     return replace(options, limit=None if limit is None else keys_of([of_limit(one) for one in limit]),
+                   costs=options.costs and tuple((of_limit(key), cost) for key, cost in options.costs),
                    unique=None if unique is None else replace(unique, key=of_unique(unique.key)),
                    tenant=None if tenant is None else replace(tenant, name=of_name(tenant.name)),
                    serial=None if options.serial is None else of_name(options.serial),
@@ -155,8 +157,18 @@ def filled(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, st
             raise InvalidArgument(f"job {job!r}: its key {pattern!r} would be empty with these arguments", job=job)
         return _fitted(key, most, barred)
 
-    return _each(patterns, lambda one: key_of(one, KEY_MAX, "*"), lambda one: key_of(one, NAME_MAX),
-                 lambda one: key_of(one, KEY_MAX), lambda one: key_of(one, TAG_MAX))
+    def cost_of(pattern: int | str) -> int:
+        cost = fill(str(pattern), words)
+        if not (cost.isdecimal() and len(cost) <= len(str(COST_MAX)) and 1 <= int(cost) <= COST_MAX):
+            raise InvalidArgument(f"job {job!r}: its cost {pattern} must be an integer from 1 to {COST_MAX:,}, not "
+                                  f"{quoted(cost)}", job=job)
+        return int(cost)
+
+    options = _each(patterns, lambda one: key_of(one, KEY_MAX, "*"), lambda one: key_of(one, NAME_MAX),
+                    lambda one: key_of(one, KEY_MAX), lambda one: key_of(one, TAG_MAX))
+    if not options.costs:
+        return options
+    return replace(options, costs=merge_costs((key, cost_of(cost)) for key, cost in options.costs) or None)
 
 
 def key_words(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, str],
@@ -164,7 +176,8 @@ def key_words(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str,
     """Return the text of each argument that the patterns use. Raises as `filled`."""
     body, words = _by_name(body, positional), dict[str, str]()
     for name, key in _names(patterns).items():
-        what = "tag" if key in (patterns.tags or ()) else "key"
+        is_cost = patterns.costs and key in dict(patterns.costs).values()
+        what = "cost" if is_cost else "tag" if key in (patterns.tags or ()) else "key"
         if name in body.inputs:
             raise InvalidArgument(f"job {job!r}: its {what} {key!r} is made at the push, and {name} is the result of a "
                                   f"step, which comes later: give this step a {what} of its own", job=job)

@@ -21,7 +21,7 @@ from callboard.core.checks import (
     whole,
 )
 from callboard.core.errors import InvalidArgument, UnknownOption
-from callboard.core.limits.key_spec import HOW_TO_LIMIT, KEY_MAX, Tenant, keys_of, looks_like_rate, tenant_of
+from callboard.core.limits.key_spec import HOW_TO_LIMIT, KEY_MAX, Tenant, costs_of, keys_of, looks_like_rate, tenant_of
 from callboard.core.records import Backoff, UniqueUntil
 from callboard.core.records.jobs import record
 from callboard.core.text.printable import quoted
@@ -132,6 +132,7 @@ class JobOptions:
     tenant: Tenant | None = None
     serial: str | None = None
     eta_ms: int | None = None
+    costs: tuple[tuple[str, int | str], ...] | None = None  # of `limit`, where not 1
 
     def over(self, below: JobOptions) -> JobOptions:
         """Return these options, with the unset ones taken from `below`.
@@ -141,6 +142,8 @@ class JobOptions:
         """
         merged = JobOptions(*[lower if upper is None else upper
                               for upper, lower in zip(_values(self), _values(below), strict=True)])
+        if below.costs and self.limit:
+            merged = replace(merged, costs=self.costs)
         if merged.at_most_once:
             check_single_attempt(self.max_attempts)
             merged = replace(merged, max_attempts=1)
@@ -154,10 +157,11 @@ _values: Final[Callable[[JobOptions], tuple[Any, ...]]] = attrgetter(*(field.nam
 
 
 def keys_in(options: JobOptions) -> tuple[str, ...]:
-    """Return the limit keys, the unique key, the tenant's name, the tags and the serial key."""
+    """Return the limit keys, the unique key, the tenant's name, the tags, the serial key and costs' patterns."""
     unique, tenant = options.unique, options.tenant
     return (*(options.limit or ()), *([unique.key] if unique else []), *([tenant.name] if tenant else []),
-            *(options.tags or ()), *([options.serial] if options.serial else []))
+            *(options.tags or ()), *([options.serial] if options.serial else []),
+            *(cost for _, cost in options.costs or () if isinstance(cost, str)))
 
 
 def has_patterns(own: JobOptions) -> bool:
@@ -173,7 +177,7 @@ def patterns_in(own: JobOptions, given: JobOptions) -> JobOptions | None:
         return None
     left = JobOptions(limit=None if given.limit else own.limit, unique=None if given.unique else own.unique,
                       tenant=None if given.tenant else own.tenant, tags=None if given.tags else own.tags,
-                      serial=None if given.serial else own.serial)
+                      serial=None if given.serial else own.serial, costs=None if given.limit else own.costs)
     return left if has_patterns(left) else None
 
 
@@ -313,7 +317,8 @@ OPTIONS: Final = {option.name: option for option in (
     Option("tags", "words", "up to 20 tags of 100 characters", tags_of, "tags", "t", flag="--tag",
            in_code=", in `context.tags`; see [find a job](#find-a-job-by-tag)", workflow="either"),
     Option("limit", "words", "keys of the concurrency limits and rate limits that apply to the job", keys_of, "limit",
-           "l", flag="--limit", in_code="; one or a list, see [limits](limits.md)", workflow="either"),
+           "l", flag="--limit", in_code="; one, a list, or a dict with costs; see [limits](limits.md)",
+           workflow="either"),
     Option("tenant", "key", "the job's customer: tenants get equal shares of a queue", tenant_of, "tenant", "n",
            takes="string, `Tenant`", in_code="; see [fair shares](limits.md#multi-tenant-fairness)",
            workflow="inherited"),
@@ -359,7 +364,7 @@ class JobSettings(TypedDict, total=False):
     expires: float | timedelta | None
     result_ttl: float | timedelta | None
     tags: Sequence[str]
-    limit: str | Sequence[str] | None
+    limit: str | Sequence[str] | Mapping[str, int | str] | None
     tenant: str | Tenant | None
     serial: str | None
 
@@ -380,15 +385,16 @@ class PushOptions(TypedDict, total=False):
     expires: float | timedelta | None
     result_ttl: float | timedelta | None
     tags: Sequence[str] | None
-    limit: str | Sequence[str] | None
+    limit: str | Sequence[str] | Mapping[str, int] | None
     tenant: str | Tenant | None
     serial: str | None
     headers: dict[str, str] | None
     id: str | None
 
 
-def parse_options(given: Mapping[str, Any], *, allowed: Iterable[str] = PUSH_OPTIONS, what: str = "push") -> JobOptions:
-    """Validate options as users give them.
+def parse_options(given: Mapping[str, Any], *, allowed: Iterable[str] = PUSH_OPTIONS, what: str = "push",
+                  is_definition: bool = False) -> JobOptions:
+    """Validate options as users give them. Only in a definition may a cost name an argument.
 
     Raises:
         UnknownOption: A name is not in `allowed`. The message suggests a similar one, if any.
@@ -403,6 +409,8 @@ def parse_options(given: Mapping[str, Any], *, allowed: Iterable[str] = PUSH_OPT
             found.update(value._asdict())
         elif value is not None and option.field:
             found[option.field] = option.check(value)
+    if found.get("limit"):
+        found["costs"] = costs_of(given["limit"], has_patterns=is_definition)
     if found.get("at_most_once"):
         check_single_attempt(found.get("max_attempts"))
     for key in filter(looks_like_rate, found.get("limit") or ()):

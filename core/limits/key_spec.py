@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
@@ -12,7 +13,7 @@ from callboard.core.errors import CodecError, InvalidArgument
 from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
 KEYS_MAX: Final = 10
 """Maximum keys per job."""
@@ -81,15 +82,41 @@ class KeySpec(NamedTuple):
 
 
 def keys_of(value: object) -> tuple[str, ...] | None:
-    """Validate a key or list of keys, and return the distinct ones, or None. Raises InvalidArgument."""
+    """Validate the keys of a `limit`, and return the distinct ones, or None. Raises InvalidArgument."""
+    if isinstance(value, Mapping):
+        value = list(cast("Mapping[object, object]", value))
     many: Sequence[object] = [value] if isinstance(value, str) else cast("Sequence[object]", value)
     if not isinstance(many, (list, tuple)) or len(many) > KEYS_MAX:
-        raise InvalidArgument(f"limit must be a key, or a list of at most {KEYS_MAX}, not {quoted(value)}: "
+        raise InvalidArgument(f"limit must be a key, or a list or dict of at most {KEYS_MAX}, not {quoted(value)}: "
                               f"{HOW_TO_LIMIT}")
     found = tuple(sorted({text(key, "a limit's key", KEY_MAX) for key in many}))
     if any("*" in key for key in found):
         raise InvalidArgument(f"a job's limit key must not contain *, which marks a key prefix: {quoted(value)}")
     return found or None
+
+
+def costs_of(limit: object, *, has_patterns: bool = False) -> tuple[tuple[str, int | str], ...] | None:
+    """Return the costs other than 1 of a `limit` with valid keys, or None. Raises InvalidArgument."""
+    if not isinstance(limit, Mapping):
+        return None
+    costs = cast("Mapping[str, int | str]", limit)
+    for key, cost in costs.items():
+        if not isinstance(cost, str):
+            whole(cost, f"the cost under key {key!r}", 1, COST_MAX)
+        elif not (has_patterns and cost[:1] + cost[-1:] == "{}" and cost[1:-1].isidentifier()):
+            raise InvalidArgument(f"the cost under key {key!r} must be an integer or, in a job's definition, an "
+                                  f"argument's name in braces, not {quoted(cost)}")
+    return tuple(sorted((key, cost) for key, cost in costs.items() if cost != 1)) or None
+
+
+def merge_costs(costs: Iterable[tuple[str, int | str]]) -> tuple[tuple[str, int], ...]:
+    """Return `KeySpec.costs`. A key that occurs twice has the higher cost, and a pattern has none yet."""
+    return tuple(dict(sorted((key, cost) for key, cost in costs if isinstance(cost, int) and cost > 1)).items())
+
+
+def limit_option(keys: Iterable[str] | None, costs: Iterable[tuple[str, int | str]] | None) -> dict[str, int | str]:
+    """Return the `limit=` that gives these keys and costs."""
+    return {**dict.fromkeys(keys or (), 1), **dict(costs or ())}
 
 
 def looks_like_rate(key: str) -> bool:

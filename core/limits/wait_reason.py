@@ -6,7 +6,7 @@ import shlex
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple
 
-from callboard.core.limits.key_capacity import BATCH, RateWindow, limit_of
+from callboard.core.limits.key_capacity import BATCH, RateWindow, limit_of, needed
 from callboard.core.limits.stops import Stops, describe_stop
 from callboard.core.limits.wait_lists import key_of_list, resting_queue, serial_of_list, tenant_of_list
 from callboard.core.storage.wait_lists import ADMIT_LATER
@@ -64,6 +64,7 @@ class WaitingJob(NamedTuple):
         ahead: The number of jobs before it, as far as they were counted.
         own: The job's keys, if known.
         turn: The job that has the turn of its serial key, or empty.
+        cost: Its cost under the key of its wait list. `first_cost` is that of the list's first job.
     """
 
     wait_list: str
@@ -72,6 +73,8 @@ class WaitingJob(NamedTuple):
     ahead: int
     own: Sequence[str] = ()
     turn: str = ""
+    cost: int = 1
+    first_cost: int = 1
 
 
 def describe_limit(limit: KeyLimit | None) -> str:
@@ -125,11 +128,11 @@ def _explain_unstopped(where: WaitingJob, now_ms: int, *, hints: bool) -> tuple[
     key = key_of_list(wait_list)
     if key is None:
         return "next", f"it waits, without its keys, until queue {resting_queue(wait_list)} runs jobs again; {before}"
-    return "key", f"{_explain_key(key, where.keys, now_ms, hints=hints)}; {before}"
+    return "key", f"{_explain_key(key, where, now_ms, hints=hints)}; {before}"
 
 
-def _explain_key(key: str, keys: Sequence[KeyRow], now_ms: int, *, hints: bool) -> str:
-    known = {row.key: row for row in keys}
+def _explain_key(key: str, where: WaitingJob, now_ms: int, *, hints: bool) -> str:
+    known = {row.key: row for row in where.keys}
     limit = limit_of(known, key)
     spent = RateWindow.unpack(known[key].spent) if key in known else RateWindow()
     if now_ms < spent.until_ms:
@@ -138,6 +141,8 @@ def _explain_key(key: str, keys: Sequence[KeyRow], now_ms: int, *, hints: bool) 
     hint = f"; `callboard limit --key {shlex.quote(key)} --running N` changes that" * hints
     if 0 in {limit.running, limit.rate}:
         return f"key {key} lets no job start, because its limit is 0{hint}"
+    if max(where.cost, where.first_cost) > 1:
+        return _explain_cost(key, where, limit, spent, now_ms)
     if limit.rate is not None and spent.room(limit, now_ms) == 0:
         return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s; the next one begins in "
                 f"{span(max(0, spent.next_ms(now_ms) - now_ms))}")
@@ -145,6 +150,17 @@ def _explain_key(key: str, keys: Sequence[KeyRow], now_ms: int, *, hints: bool) 
         running = "" if limit.running is None else f", and {limit.running:,} run at once"
         return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s{running}; admitted jobs use that "
                 "capacity, whether they run or wait for a slot")
-    if limit.running is None:
-        return f"key {key} has capacity, and the leader checks within a second"
-    return f"key {key} lets {limit.running:,} run at once, and is at that limit{hint}"
+    return (f"key {key} has capacity, and the leader checks within a second" if limit.running is None
+            else f"key {key} lets {limit.running:,} run at once, and is at that limit{hint}")
+
+
+def _explain_cost(key: str, where: WaitingJob, limit: KeyLimit, spent: RateWindow, now_ms: int) -> str:
+    cost = where.first_cost
+    text = f"key {key} allows a total cost of {describe_limit(limit)}; this job costs {where.cost:,}"
+    text += f", and the first in line {cost:,}" if where.ahead else ""
+    if cost > min(limit.running or cost, limit.rate or cost):
+        text += ", which is above the limit, so it needs the whole key"
+    if limit.rate is not None and (spent.room(limit, now_ms) or 0) < needed(cost, limit.rate):
+        fits_ms = spent.next_ms(now_ms, limit.rate - needed(cost, limit.rate))
+        text += f"; the rate allows that in {span(max(0, fits_ms - now_ms))}"
+    return text
