@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.kv.store import scan
 from callboard.core.kv.values import Scan
 from callboard.core.leader.check_budget import CheckBudget
 from callboard.core.limits import stored_admission as stored
 from callboard.core.limits.wait_lists import about_of
-from callboard.core.storage.job_states import in_parts
+from callboard.core.storage.job_states import IDS_MAX, in_parts
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -16,10 +17,15 @@ if TYPE_CHECKING:
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import Cursor
     from callboard.core.limits.admission import Admission
-    from callboard.core.records import Epoch, LimitedRow
+    from callboard.core.records import Epoch, LimitedRow, Ticket
 
 WINDOWS_MAX: Final = 1_000
 """Rate windows that an idle leader removes per minute. Each one that it writes allows two more."""
+_SCAN_MIN_KEYS: Final = 100
+_TICKETS_MAX: Final = 50_000
+"""Most tickets scanned in a round, which must end well within the lease."""
+_TICKETS_PER_KEY: Final = 4
+"""Most tickets scanned for each key with waiting jobs. With more, a statement for each key is cheaper."""
 _FIRST_PRUNE_MS: Final = 5_000
 """Delay of a term's first removal, so that waiting jobs start first."""
 
@@ -39,6 +45,7 @@ class KeyLoader:
         self._cursor: Cursor | None = None
         self._emptied: set[str] = set()  # hashed lists of tickets
         self._budget = CheckBudget(WINDOWS_MAX, 60.0, batches_max=1_000)
+        self._may_scan = False
         self._first_prune_ms = 0
         self._unpruned = 0  # writes of windows in this term, less the windows checked since
 
@@ -46,6 +53,7 @@ class KeyLoader:
         """Load the keys of the admitted jobs into a state that was just read."""
         self._epoch, self._first_prune_ms = epoch, self._first_prune_ms or now_ms + _FIRST_PRUNE_MS
         self.unchecked = list(admission.serial.ids)
+        self._may_scan = len(admission.serial.waiting) >= _SCAN_MIN_KEYS
         self.load_rows(admission, admitted, now_ms)
 
     def load_rows(self, admission: Admission, rows: Iterable[LimitedRow], now_ms: int) -> None:
@@ -62,12 +70,27 @@ class KeyLoader:
 
     def load_serial(self, admission: Admission, keys: Iterable[str], checked: Collection[str] = ()) -> None:
         """Load the tickets of serial keys. The caller knows the states of the `checked` jobs."""
-        for part in in_parts(admission.serial.loaded.missing(keys)):
+        missing = admission.serial.loaded.missing(keys)
+        if self._may_scan and len(missing) >= _SCAN_MIN_KEYS and self._load_all_tickets(admission):
+            return
+        for part in in_parts(missing):
             hashed = set(map(stored.hashed_list_of, part)) - self._emptied
             tickets = stored.load_tickets(self._store, self._epoch, part, hashed)
             self._emptied |= hashed
             admission.serial.load(part, tickets)
             self.unchecked += [ticket.job_id for ticket in tickets if ticket.job_id not in checked]
+
+    def _load_all_tickets(self, admission: Admission) -> bool:
+        """Try once to load all tickets in pages, and return whether they were few enough."""
+        self._may_scan, waiting = False, admission.serial.waiting
+        tickets: list[Ticket] = []
+        for page in scan(self._store, stored.TURN, IDS_MAX):
+            tickets += stored.tickets_in(page)
+            if len(tickets) > min(_TICKETS_PER_KEY * len(waiting), _TICKETS_MAX):
+                return False
+        admission.serial.load_all(tickets)
+        self.unchecked += [ticket.job_id for ticket in tickets]
+        return True
 
     def load_tickets_of(self, admission: Admission, job_ids: Iterable[str]) -> None:
         """Load the serial keys for which these jobs have tickets."""

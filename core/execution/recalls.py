@@ -17,8 +17,7 @@ from callboard.core.durable import inbox
 from callboard.core.errors import CodecError
 from callboard.core.kv.values import Change, Drop, InList, Move, Put, Sweep
 from callboard.core.lifecycle import LIVE, Event
-from callboard.core.limits.stored_admission import HOLDS
-from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.stored_stops import admitted_pages
 from callboard.core.records import JobState, KeyStop, Token
 from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import CHILD, flow_of, is_compensation
@@ -125,9 +124,7 @@ def _recall_in(entry: KvEntry) -> tuple[bool, list[Token]]:
 
 def _admitted(store: KvStore, wanted: Callable[[KeySpec], bool]) -> set[str]:
     """Return the ids of the jobs with keys or a tenant that the leader has admitted."""
-    (entries,) = store.read_entries([InList(HOLDS)]).entries
-    fitting = {data for data in {entry.data for entry in entries} if wanted(about_of(data))}
-    return {entry.id for entry in entries if entry.data in fitting}
+    return {entry.id for page in admitted_pages(store, wanted) for entry in page}
 
 
 def _on_their_way(store: JobStore, queue: str, tenant: str | None) -> set[str]:

@@ -79,6 +79,7 @@ class Admission:
         self.prefetch = KeyPrefetch(self.capacity, self._claims, enabled=prefetches)
         self.serial = SerialKeys(view.tickets, is_partial=view.lacks_tickets)
         self.waiting = WaitingJobs(view, self.serial, self.prefetch)
+        self.serial.defer_open()
         self._has_nodes = prefetches
         self._slots: Mapping[str, int] = {}
         self._retried: set[str] = set()  # admitted jobs found in a wait list: their ends may have been missed
@@ -309,8 +310,7 @@ class Admission:
         about = about_of(row.about)
         if not about.keys or not row.line.startswith(TENANT):
             return True
-        self._windows[about.queue].narrow(now_ms)
-        return self._window_room(about.queue, now_ms) > 0
+        return self._windows[about.queue].narrow(self._slots_of(about.queue), now_ms)
 
     def _admit_or_move(self, row: LimitedRow, now_ms: int, *, had_turn: bool = False,
                        begun: bool = False) -> AdmissionStep:

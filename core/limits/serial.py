@@ -27,6 +27,8 @@ BATCH_MS: Final = 500
 """Target for the maximum duration of a key's batch."""
 KEYS_MAX: Final = 1_000
 """Maximum keys whose turn is given in one round."""
+UNREAD_MIN: Final = 20
+"""Keys from before a takeover that a round reads beside keys with changes."""
 KEPT: Final = " ended"
 """After a job's id, the id of the placeholder that keeps its turn while it is undone. No job's id has a space."""
 
@@ -52,6 +54,7 @@ class SerialKeys:
         self._waiting: dict[str, int] = {}  # keys whose wait lists have jobs, with the size of their next batch
         self._open: dict[str, None] = {}  # those of them where a job may get the turn
         self._later: list[str] = []  # and those that wait for the change feed
+        self._unread: dict[str, None] = {}  # and those from before this state was loaded, whose jobs mostly sleep
         self._batches: dict[str, _Batch] = {}
         self.spare: Mapping[str, int] = {}
         """By queue, how many followers one pool can hold without keeping a slot idle."""
@@ -89,7 +92,17 @@ class SerialKeys:
     @property
     def has_more(self) -> bool:
         """True if keys are left for the next round."""
-        return bool(self._open)
+        return bool(self._open or self._unread)
+
+    @property
+    def waiting(self) -> Collection[str]:
+        """The keys whose wait lists have jobs."""
+        return self._waiting.keys()
+
+    def defer_open(self) -> None:
+        """If many keys are to be read, let those that change from now on go first."""
+        if len(self._open) > UNREAD_MIN:
+            self._unread, self._open = self._open, {}
 
     def number_of(self, job_id: str, key: str) -> int | None:
         """Return the number of a job's ticket for a key, if it has one."""
@@ -112,6 +125,7 @@ class SerialKeys:
         """Record that a key's wait list is empty."""
         self._waiting.pop(key, None)
         self._open.pop(key, None)
+        self._unread.pop(key, None)
 
     def reopen(self, key: str) -> None:
         """Have a key's wait list read in the next round."""
@@ -122,9 +136,11 @@ class SerialKeys:
         """Return the keys whose wait lists are to be read now, each with how many jobs."""
         while self._later:
             self.reopen(self._later.pop())
-        keys = list(islice(self._open, KEYS_MAX))
+        unread = islice(self._unread, UNREAD_MIN if self._open else KEYS_MAX)
+        keys = list(dict.fromkeys((*islice(self._open, KEYS_MAX), *unread)))
         for key in keys:
-            del self._open[key]
+            self._open.pop(key, None)
+            self._unread.pop(key, None)
         keys = [key for key in keys if (first := self.first_of(key)) is None or first not in admitted]
         share = max(self.spare.values(), default=0) // max(1, len(keys) + len(self._batches))
         return [(key, min(self._waiting[key], 1 + share)) for key in keys]

@@ -7,6 +7,7 @@ reads a concurrency of 0, and the real limits follow in a field that it ignores.
 from __future__ import annotations
 
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.checks import DELAY_MAX_S
@@ -38,10 +39,11 @@ from callboard.core.storage.job_states import IDS_MAX
 from callboard.core.text.printable import printable, span
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import Found, KvEntry
+    from callboard.core.limits.key_spec import KeySpec
 
 STOPS_MAX: Final = 1_000
 """The maximum number of keys and key prefixes that are stopped at once."""
@@ -145,10 +147,20 @@ def _take_leaves(store: KvStore, stop: KeyStop) -> None:
 
     A concurrent write to an entry means that a node or the leader has already taken that permit.
     """
-    (entries,) = store.read_entries([InList(HOLDS)]).entries
-    covered = {about for about in {entry.data for entry in entries} if any(map(stop.covers, about_of(about).keys))}
-    changes = [Change([put_flags(entry.id, without_permit(entry.place) | UNTOUCHED * (not entry.place & USED))],
-                      [Expect(HOLDS, entry.id, entry.version)], notify=topics_for(entry.place))
-               for entry in entries if entry.data in covered]
-    for first in range(0, len(changes), IDS_MAX):
-        store.apply_changes(changes[first : first + IDS_MAX], durable=True)
+    for entries in admitted_pages(store, lambda about: any(map(stop.covers, about.keys))):
+        store.apply_changes(
+            [Change([put_flags(entry.id, without_permit(entry.place) | UNTOUCHED * (not entry.place & USED))],
+                    [Expect(HOLDS, entry.id, entry.version)], notify=topics_for(entry.place)) for entry in entries],
+            durable=True)
+
+
+def admitted_pages(store: KvStore, wanted: Callable[[KeySpec], bool]) -> Iterator[list[KvEntry]]:
+    """Yield the entries of the wanted admitted jobs in pages, each once."""
+    (first,) = store.read_entries([InList(HOLDS, limit=IDS_MAX)]).entries
+    # Two scans, because new flags can move an entry behind the cursor of one.
+    rest = (page for _ in range(2 if len(first) == IDS_MAX else 0) for page in scan(store, HOLDS, IDS_MAX))
+    seen: set[str] = set()
+    for page in chain([first], rest):
+        if entries := {entry.id: entry for entry in page if entry.id not in seen and wanted(about_of(entry.data))}:
+            seen.update(entries)
+            yield list(entries.values())

@@ -57,10 +57,12 @@ class Window:
         if now_ms >= self._narrow_until_ms:
             self._ends_ms.append(now_ms)
 
-    def narrow(self, now_ms: int) -> None:
-        """Keep the smallest size for a while."""
+    def narrow(self, slots: int, now_ms: int) -> bool:
+        """Return to the smallest size, and return whether that has room. If not, keep that size for a while."""
         self._ends_ms.clear()
-        self._narrow_until_ms = now_ms + NARROW_MS
+        has_room = self.room(slots, now_ms) > 0
+        self._narrow_until_ms = 0 if has_room else now_ms + NARROW_MS
+        return has_room
 
     def room(self, slots: int, now_ms: int) -> int:
         """Return how many more jobs may be admitted; below zero, how many are too many. No slots: it is paused."""

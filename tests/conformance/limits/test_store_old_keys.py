@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 from admissionkit import limited, stop
 from serialkit import Cluster, serial
-from storekit import BOOM, Rig
+from storekit import BOOM, Rig, job
 
 from callboard.actors import key_loader
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import Change, Put
-from callboard.core.limits import loaded_keys, stored_admission, waiting_jobs
-from callboard.core.limits.permits import FREE, PREFETCHED
+from callboard.core.limits import loaded_keys, stored_admission, stored_stops, waiting_jobs
+from callboard.core.limits.permits import FREE, PREFETCHED, USED
 from callboard.core.limits.stored_admission import LIMIT, SPENT, STOP, TURN, hashed_list_of, job_with_turn
-from callboard.core.records import KeyLimit, OutcomeKind
+from callboard.core.records import KeyLimit, OutcomeKind, Ticket
 
 
 @pytest.fixture
@@ -151,6 +151,51 @@ def test_tickets_whose_end_was_not_reported_go_when_needed_or_in_turn(rig: Rig, 
     for _ in range(3):
         after(cluster, 60)
     assert stored(rig, TURN) == {}
+
+
+def record_reads(rig: Rig, monkeypatch, kind: str) -> list[int]:
+    """Return a list that gets the number of entries of each query for a kind."""
+    sizes, read = [], rig.store.read_entries
+
+    def recording(asks, *arguments, **more):
+        found = read(asks, *arguments, **more)
+        sizes.extend(len(entries) for ask, entries in zip(asks, found.entries, strict=True) if ask.kind == kind)
+        return found
+
+    monkeypatch.setattr(rig.store, "read_entries", recording)
+    return sizes
+
+
+@pytest.mark.parametrize("rig", ["memory"], indirect=True)
+def test_takeover_makes_no_query_for_each_sleeping_serial_key(rig: Rig, cluster: Cluster, monkeypatch):
+    keys = [f"k{n}" for n in range(300)]
+    rig.store.push([job(key, delay_s=3_600.0) for key in keys])
+    rig.store.apply_changes([Change([stored_admission.put_ticket(Ticket(key, key, 1)) for key in keys])])
+    rig.store.push([one for key in keys for one in serial(f"behind-{key}", key=key)])
+    assert cluster.take() == ""
+    cluster.elect()
+    rig.store.push(serial("x", key="new"))
+    sizes = record_reads(rig, monkeypatch, TURN)
+    assert cluster.take() == "x"
+    assert 20 < len(sizes) < 60, "the new key and a few others come first, and the rest in pages"
+
+
+@pytest.mark.parametrize("rig", ["sqlite"], indirect=True)
+def test_stop_reads_pages_and_finds_a_job_whose_flags_change_meanwhile(rig: Rig, monkeypatch):
+    def scan_with_handover(*arguments):
+        for page in scan(*arguments):
+            yield page
+            if rig.store.holders(["e"])[0].place == PREFETCHED:
+                rig.store.apply_changes([Change([stored_admission.put_flags("e", FREE)])])
+
+    rig.store.apply_changes(
+        [Change([stored_admission.put_holds(one.id, one.gate, PREFETCHED) for one in limited(*"abcde")])])
+    monkeypatch.setattr(stored_stops, "IDS_MAX", 2)
+    monkeypatch.setattr(stored_stops, "scan", scan_with_handover)
+    sizes = record_reads(rig, monkeypatch, stored_admission.HOLDS)
+    stop(rig)
+    assert max(sizes) == 2
+    assert all(row.place & USED and row.place != PREFETCHED for row in rig.store.holders(list("abcde")))
 
 
 def size_of(value: object, seen: set[int]) -> int:

@@ -167,3 +167,31 @@ def test_no_window_has_more_starts_than_the_rate_whoever_dies(fleet, kind):
     tell(f"{kind}: {len(starts_s)} starts under a rate of {RATE} in {PER_S:g} s, {KILLS} nodes killed, {again} jobs "
          f"started again: never more than {most} in a window")
     bit(again, "no job of the key started again")
+
+
+@pytest.mark.parametrize("kind", KINDS if FULL else ("postgresql", "redis"))
+def test_no_period_exceeds_its_cost_whoever_dies(fleet, kind):
+    nodes, rate, costs = fleet(kind=kind, slots=4), 100, {}
+    with callboard.Client(nodes.url) as client:
+        client.limit_key("tokens", rate=rate, per=PER_S)
+    nodes.start_all("n1", "n2", "n3")
+
+    def runs_one():
+        if nodes.file.unfinished() < LIMIT:
+            for cost, tenant in zip((1, 45, 7, 70, 20, 30, 2), itertools.cycle((None, "a", "b"))):
+                costs[nodes.queue.push(faultjobs.work.bind(2 * LAST_S), limit={"tokens": cost}, tenant=tenant)] = cost
+        return next(iter(under_way(nodes)), None)
+
+    for number in range(KILLS):
+        node = eventually(runs_one, 60.0, "a job of the key runs")
+        node = nodes.leader() if number % 3 == 1 else node
+        nodes.kill(node)
+        del nodes.nodes[node.name]
+        nodes.start(f"{node.name}x")
+    hold(nodes.settle(400.0 if FULL else 60.0), PROMISE, f"not everything ended: {nodes.file.states()}")
+    history = nodes.history()
+    history.check_finished(PROMISE, list(costs))
+    most = most_within(sorted(run.start_s for run in history.runs for _ in range(costs[run.job])), PER_S)
+    hold(most <= rate, PROMISE, f"a cost of {most} started within {PER_S} s, not {rate}")
+    tell(f"{kind}: {len(history.runs)} starts of {len(costs)} jobs, {KILLS} nodes killed: at most {most} of {rate}")
+    bit(len(history.runs) > len(costs), "no job of the key started again")

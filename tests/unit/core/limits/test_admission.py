@@ -415,6 +415,15 @@ def test_round_skips_keys_that_are_still_full(monkeypatch):
     assert (place.began[-1], asked) == ("b2", {"b"})
 
 
+def test_window_grows_again_once_a_job_with_keys_is_admitted():
+    place = Place()
+    place.push("keyed", keys=["k"], tenant="a")
+    place.push(*map(str, range(100)), tenant="b")
+    for _ in range(3):
+        place.end(*place.running())
+    assert len(place.running()) == 40
+
+
 # Costs
 
 @pytest.mark.parametrize("tenants", [(None, None), ("a", "a"), ("a", "b"), (None, "b")])
