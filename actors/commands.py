@@ -48,6 +48,7 @@ from callboard.core.messages import (
 from callboard.core.messages.commands import RECONCILED
 from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
 from callboard.core.scheduling import debounce, opening_hours
+from callboard.core.scheduling.replacements import successors_of
 from callboard.core.scheduling.schedule import pushed_jobs
 from callboard.core.storage.stored_retention import set_rule
 from callboard.core.storage.unused_queues import drop_if_unused
@@ -140,11 +141,11 @@ def push_jobs(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
 
 
 def _push(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
-    if not any(may_have_tags(job.body) for job in jobs):
+    if not any(job.replaces or may_have_tags(job.body) for job in jobs):
         return store.push(jobs)
-    from callboard.core.storage import tags  # noqa: PLC0415 - only tagged jobs need it
+    from callboard.core.scheduling import replace  # noqa: PLC0415 - only such jobs need it
 
-    return tags.push(store, jobs)
+    return replace.push(store, jobs)
 
 
 def _cancel(store: JobStore, job_id: str) -> CancelResult:
@@ -162,10 +163,12 @@ def _retry_these(store: JobStore, command: RetryJobs) -> Done:
     from callboard.core.durable.sagas import undone_by  # noqa: PLC0415 - as above
 
     undone = undone_by(store, command.job_ids)
+    replaced = successors_of(store, command.job_ids)
     tokens = zip(command.job_ids, command.tokens or [None] * len(command.job_ids), strict=True)
-    done = store.retry_these({job_id: token for job_id, token in tokens if job_id not in undone})
+    done = store.retry_these({job_id: token for job_id, token in tokens
+                              if job_id not in undone and job_id not in replaced})
     why = {"run again since, or another job holds their unique key": done.kept,
-           "their compensations have begun": len(undone)}
+           "their compensations have begun": len(undone), "newer jobs have replaced them": len(replaced)}
     return Done(done.jobs, ", or ".join(text for text, jobs in why.items() if jobs))
 
 
@@ -207,7 +210,9 @@ def _run_bulk(store: JobStore, message: Message, on_progress: ProgressCallback |
         case RetryJobs():
             return _retry_these(store, message)
         case RetryAllFailed(queue, until_ms):
-            done = store.retry_all_failed(queue, until_ms=until_ms, told=on_progress)
+            from callboard.core.scheduling.replace import retry_all_failed  # noqa: PLC0415 - producers don't need it
+
+            done = retry_all_failed(store, queue, until_ms, on_progress)
             kept = f"{done.kept:,} remain failed: another job holds their unique key"
             return Done(done.jobs, kept if done.kept else "")
         case _:

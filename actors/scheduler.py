@@ -1,4 +1,4 @@
-"""The Scheduler actor: fires cron entries, at most once a tick, and pushes debounced jobs; only in a trusted term."""
+"""The Scheduler actor: fires cron entries, pushes debounced jobs and cancels replaced ones, in a trusted term."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from callboard.actors.leadership import Leadership
 from callboard.core.errors import CodecError, Fenced, InvalidSchedule, QueueFull, StoreError, TermRefused, Unavailable
 from callboard.core.messages import Begin, Hello, Hold, Lead, PollDue, StepDown
 from callboard.core.scheduling.debounce import release_due
+from callboard.core.scheduling.replace import settle_all
 from callboard.core.scheduling.schedule import Decision, due, ticks_of
 from callboard.core.storage import tags
 
@@ -69,7 +70,7 @@ class Scheduler(Leadership):
             return
         wait_s = self.parts.config.schedule_poll_s
         try:
-            wait_s = min(self._fire_due(), self._release_due())
+            wait_s = min(self._fire_due(), self._release_due(), self._settle_replaced())
             self._store_away = False
         except (Fenced, StoreError):
             self._epoch = None  # the Dispatcher meets the same refusal and reports it; StepDown follows
@@ -119,6 +120,10 @@ class Scheduler(Leadership):
         if next_s is None:
             return NOTHING_S
         return next_s and min(max(next_s, DEBOUNCED_S), REST_S)
+
+    def _settle_replaced(self) -> float:
+        is_done = self._trusted() and not settle_all(self.parts.store, self._begin())
+        return NOTHING_S if is_done else self.parts.config.schedule_poll_s
 
     def _fire(self, epoch: Epoch, ticks: Sequence[Tick]) -> set[str]:
         """Fire ticks, in order per entry, and return the entries with ticks that did not fire."""

@@ -59,7 +59,8 @@ _STATUS: Final = _Route(handlers.status, "read")
 _JOB: Final = {"GET": _STATUS, "HEAD": _STATUS}
 _LINK: Final = {**_JOB, "POST": _Route(handlers.answer, "question")}
 _EVENT: Final = {"POST": _Route(handlers.send, "send")}
-_APPROVAL: Final = {"POST": _Route(handlers.decide, "send")}
+_NAMED: Final = {"events": _EVENT, "approvals": {"POST": _Route(handlers.decide, "send")},
+                 "values": {"GET": _Route(handlers.published_value, "read")}}
 _BELOW_JOB: Final = {
     "result": {"GET": _Route(handlers.result, "read")},
     "stream": {"GET": _Route(sse.stream, "read")},
@@ -234,8 +235,8 @@ def _parse_path(segments: list[str]) -> _Path:
             return _Path({"POST": _Route(handlers.push, "push")})
         case ["v1", "jobs" | "links" as kind, subject, *rest] if all(segments):
             path = _Path(_JOB, job_id=subject) if kind == "jobs" else _Path(_LINK, link=subject)
-            if rest[:-1] in (["events"], ["approvals"]):
-                return path._replace(routes=_EVENT if rest[0] == "events" else _APPROVAL, event=rest[-1])
+            if routes := _NAMED.get("/".join(rest[:-1])):
+                return path._replace(routes=routes, event=rest[-1])
             return path._replace(routes=_BELOW_JOB.get("/".join(rest), {})) if rest else path
         case _:
             return _Path({})

@@ -80,7 +80,7 @@ class JobStatus(Struct):
 
 
 class JobResult(Struct):
-    """The return value of a job or step."""
+    """The return value of a job or step, or a published value."""
 
     value: Any
 

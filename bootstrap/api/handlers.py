@@ -35,6 +35,7 @@ from callboard.reads.sleepers import sleeper_of
 from callboard.why import reason_of
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
 
     from callboard.api.service import Call
     from callboard.core.grants import ApiToken
@@ -101,18 +102,35 @@ async def status(call: Call) -> Response:
     return json_response(await call.service.run(lambda: jobs.status_of(call.service.client.store, _job(call))))
 
 
-async def result(call: Call) -> Response:
-    """Return the result of the job or of one step, waiting for it if asked to."""
+def _result_query(call: Call) -> _ResultQuery:
     try:
-        query = msgspec.convert(dict(call.request.query_params), _ResultQuery, strict=False)
+        return msgspec.convert(dict(call.request.query_params), _ResultQuery, strict=False)
     except msgspec.ValidationError as error:
         raise invalid(*field_errors("", error)) from error
+
+
+async def result(call: Call) -> Response:
+    """Return the result of the job or of one step, waiting for it if asked to."""
+    query = _result_query(call)
     if query.step is not None and isinstance(call.grant, Link):  # steps hold what a job's end user must not see
         raise Refusal(403, "Forbidden", "the result of a step needs a token: for a link, let the job emit the value")
+    return await _awaited(call, "step", query.wait,
+                          lambda: call.service.client.queue.aresult(call.job_id, query.wait, step=query.step))
+
+
+async def published_value(call: Call) -> Response:
+    """Return a value that the job has published, waiting for the first if asked to."""
+    wait_s = _result_query(call).wait
+    if len(call.event) > NAME_MAX or not call.event.isprintable():
+        raise invalid(FieldError("name", f"a value's name has 1 to {NAME_MAX} printable characters"))
+    return await _awaited(call, "value", wait_s,
+                          lambda: call.service.client.queue.aquery(call.job_id, call.event, wait_s))
+
+
+async def _awaited(call: Call, what: str, wait_s: float, read: Callable[[], Coroutine[Any, Any, Any]]) -> Response:
     await current_state(call)
-    read = partial(call.service.client.queue.aresult, call.job_id, query.wait, step=query.step)
     try:
-        if query.wait:
+        if wait_s:
             with call.service.quotas.stream(call.grant):
                 value = await call.hold(read())
         else:
@@ -123,7 +141,7 @@ async def result(call: Call) -> Response:
         raise Refusal(409, "JobFailed", "the job failed or was cancelled: `callboard job` shows an operator why",
                       state=(await current_state(call)).state, kind=error.kind) from error
     except NotFound as error:
-        raise Refusal(404, "NoSuchStep", "the job completed without a step of this name",
+        raise Refusal(404, f"NoSuch{what.title()}", f"the job has no {what} of this name, and will get none",
                       state=(await current_state(call)).state) from error
     except ResultLost as error:
         LOG.info("no result for %s: %r", call.grant.by, error.message)

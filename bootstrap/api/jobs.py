@@ -15,6 +15,7 @@ from callboard.core.kv.values import LIST_NAME_MAX
 from callboard.core.limits.wait_lists import tenant_and_keys
 from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import find_job
+from callboard.core.scheduling.replacements import with_causes
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.job_states import in_parts, states_of
 from callboard.core.storage.store_clock import instant
@@ -58,7 +59,7 @@ def tenant_of(job: JobRecord | NewJob) -> str | None:
 
 def status_of(store: JobStore, job: JobRecord) -> JobStatus:
     """Return the public view of a job or workflow."""
-    view = view_of(job)
+    view = view_of(with_causes(store, [job])[0])
     flow = store.flow(job.id) if job.name == FLOW_NAME and job.state is JobState.WAITING else None
     sleepers = [sleeper_of(store, job)] if flow is None else sleepers_in(store, job.id, plan_of(flow).steps)
     return JobStatus(job.id, job.name, view.state, view.attempts, view.progress and Progress(*view.progress),

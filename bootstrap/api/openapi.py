@@ -164,6 +164,10 @@ def _job_operations() -> dict[str, tuple[str, Json]]:
             "getResult", "Get the result of a job or step",
             {200: _json(bodies.JobResult, "The result."), 202: _json(bodies.CurrentState, "Not yet: ask again.")},
             (403, 404, 409, 410, 422), parameters=[wait, _parameter("step", "query", "Tokens only.", _NAME)])),
+        "/values/{name}": ("get", _operation(
+            "getValue", "Get a value that a job has published",
+            {200: _json(bodies.JobResult, "The latest value."), 202: _json(bodies.CurrentState, "Not yet: ask again.")},
+            (403, 404, 409, 422), parameters=[_parameter("name", "path", "The value's name.", _NAME), wait])),
         "/stream": ("get", _operation(
             "getStream", "Follow a job's stream",
             {200: {"description": _EVENTS, "content": {EVENT_STREAM: {}}}, 204: {"description": "After `end`."}},

@@ -13,6 +13,7 @@ from callboard.api.problems import Refusal, invalid
 from callboard.api.scopes import check_id
 from callboard.core.body import read_body
 from callboard.core.scheduling.debounce import find_job
+from callboard.core.scheduling.replace import live_holder
 from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import Debounced, push_debounced
 
@@ -78,6 +79,8 @@ def _write(store: JobStore, token: ApiToken, new: NewJob, request_id: str | None
     if isinstance(new, Debounced):
         job_id = push_debounced(store, new, request_id=request_id, before_replace=check_holder)
         return job_id, job_id == new.id
+    if new.replaces and (holder_id := live_holder(store, str(new.unique))):
+        check_holder(holder_id)
     receipt = push_jobs(store, (new,))
     if not receipt.new:
         check_holder(receipt.ids[0])

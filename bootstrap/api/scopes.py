@@ -9,7 +9,14 @@ from typing import TYPE_CHECKING, Final, cast
 from callboard.api.problems import LOG, Refusal
 from callboard.core.body import read_body
 from callboard.core.definitions.argument_keys import fill, key_defaults, key_words
-from callboard.core.definitions.key_scopes import owns_key, owns_tag, patterns_of, refusal_reason, scoped_key
+from callboard.core.definitions.key_scopes import (
+    UNIQUE_KINDS,
+    owns_key,
+    owns_tag,
+    patterns_of,
+    refusal_reason,
+    scoped_key,
+)
 from callboard.core.grants import matches
 from callboard.core.registry import registry
 from callboard.core.storage.ids import CHILD
@@ -69,7 +76,7 @@ class KeyScopes:
         is_delayed = job.delay_s > (definition.options.delay_s or 0)
         for own in patterns:
             if not owns_key(token, own, fill(own.text, words), self._patterns()):
-                if own.kind not in ("unique", "debounce"):  # a scoped key would lose its state, or evade its limit
+                if own.kind not in UNIQUE_KINDS:  # a scoped key would lose its state, or evade its limit
                     raise Refusal(403, "KeyOutOfScope", f"the job's {refusal_reason(token, own)}")
                 job = _with_unique(job, scoped_key(str(job.unique), token))
                 self._warn_scoped(own)

@@ -13,7 +13,7 @@ from callboard.core.execution.large_results import LARGE, files_of
 from callboard.core.execution.run_entries import undone_id
 from callboard.core.execution.steps import ADDED, OURS, steps_of
 from callboard.core.former_names import former_methods
-from callboard.core.kv.kinds import DATA, EVENT, INBOX, OF_A_JOB, SAGA, STATE, STEP, UNDO, WAKES
+from callboard.core.kv.kinds import DATA, EVENT, INBOX, OF_A_JOB, REPLACING, SAGA, STATE, STEP, UNDO, WAKES
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, KvEntry, Put, Scan, Sweep, WriteResult
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState, PushReceipt
@@ -223,6 +223,9 @@ class _ReadOnlyStore:
     def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
                       durable: bool = False) -> WriteResult:
         del epoch, durable
+        if any(write.kind == REPLACING for change in changes for write in change.writes):
+            self.push([job for change in changes for job in change.jobs])
+            return WriteResult((True,) * len(changes), 1, self._inner.store_now_ms())
         if len(changes) == 1 and _is_post(changes[0]):
             self._left.tell("not posted: a message")
             self.push(changes[0].jobs)

@@ -214,6 +214,9 @@ class Batches:
             found = self._templates[id(definition)] = self._template(definition), definition
             if found[0].debounce_s is not None:
                 raise refuse_debounced(definition.name, "in push_many", "push each by itself")
+            if found[0].replaces:
+                raise InvalidArgument(f"job {definition.name!r} has Unique(replace=True), which does not work in "
+                                      "push_many: push each by itself", job=definition.name)
             self.delays_s.add(found[0].delay_s)
         return found[0]
 

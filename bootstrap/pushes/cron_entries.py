@@ -45,9 +45,9 @@ def push_due(store: JobStore, rows: Sequence[ScheduleRow], stored: Iterable[Sche
         elif (old.cron, old.timezone) != (after.cron, after.timezone):
             due += overdue(old._replace(job=after.job, steps=after.steps), after.last_tick_ms)
     if due:
-        from callboard.core.storage import tags  # noqa: PLC0415 - few syncs push anything
+        from callboard.core.scheduling import replace  # noqa: PLC0415 - few syncs push anything
 
-        tags.push(store, due)
+        replace.push(store, due)
 
 
 def rows_of(specs: Iterable[JobSpec]) -> list[ScheduleRow]:

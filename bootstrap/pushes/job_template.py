@@ -174,6 +174,7 @@ class JobTemplate:
         self._annotations = annotations
         self.delay_s = options.delay_s or 0.0
         self.is_unique = unique is not None
+        self.replaces = unique is not None and unique.replace
         self.debounce_s = None if unique is None or unique.debounce is None else _debounce_s(name, options)
         self._rest = (  # in the order of NewJob's fields: keyword arguments take twice as long
             options.priority or 0,
@@ -193,12 +194,13 @@ class JobTemplate:
                         options.serial or "", "", merge_costs(options.costs) if options.costs else ())),
             False,
             options.eta_ms,
+            self.replaces,
         )
 
     @property
     def limited(self) -> bool:
         """True if the jobs need admission, because they have a limit key or a tenant."""
-        return self._rest[-3] is not None
+        return self._rest[-4] is not None
 
     @cached_property
     def batchable(self) -> bool:

@@ -14,6 +14,7 @@ from callboard.core.kv.kinds import AWAITS, EVENT
 from callboard.core.kv.values import Change, Drop, Move
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState
+from callboard.core.scheduling.replacements import check_not_replaced
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.workflows import rerun as stored
 from callboard.core.workflows.plan import At
@@ -39,7 +40,7 @@ def rerun(store: JobStore, flow_id: str, step: str) -> None:
 
     Raises:
         NotFound: The workflow or step does not exist, or a job of these steps is no longer retained.
-        Conflict: The workflow was cancelled, or a job of these steps is in progress or has added jobs to it.
+        Conflict: The workflow was cancelled or replaced, or a job of these steps is in progress or has added jobs.
         CodecError: The jobs' stored progress can't be read, for example without the payload key.
     """
     state = store.job_states([text(flow_id, "a workflow's id", 400)]).get(flow_id, JobState.FORGOTTEN)
@@ -49,6 +50,7 @@ def rerun(store: JobStore, flow_id: str, step: str) -> None:
         raise _unknown(flow_id)
     if state is JobState.CANCELLED:
         raise Conflict(f"workflow {flow_id} was cancelled, and stays so: push it again", job=flow_id)
+    check_not_replaced(store, flow_id)
     steps = following(plan, text(step, "a step's name"))
     if not steps:
         names = [one.family for one in plan.steps]

@@ -9,7 +9,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING
 
 from callboard.core.definitions.argument_keys import fill
-from callboard.core.definitions.key_scopes import owns_key, patterns_of, refusal_reason, scoped_key
+from callboard.core.definitions.key_scopes import UNIQUE_KINDS, owns_key, patterns_of, refusal_reason, scoped_key
 from callboard.core.definitions.options import keys_in
 from callboard.core.errors import PermanentError
 from callboard.core.grants import ApiToken
@@ -43,8 +43,8 @@ class TenantScope:
         def of_job(job: JobDefinition) -> list[KeyPattern]:
             return patterns_of(job, [key for key in keys_in(job.options) if _digest(key) in digests])
 
-        self._own = [one for one in of_job(definition)
-                     if not one.shared and getattr(patterns, "unique" if one.kind == "debounce" else one.kind)]
+        self._own = [one for one in of_job(definition) if (not one.shared or one.kind == "replace")
+                     and getattr(patterns, "unique" if one.kind in UNIQUE_KINDS else one.kind)]
         self._all = [one for name in registry.names() for one in of_job(registry.get(name))] if self._own else []
 
     def confine(self, options: JobOptions, words: Mapping[str, str]) -> JobOptions:
@@ -57,7 +57,7 @@ class TenantScope:
             own = pattern._replace(tenant=pattern.tenant or inherited)
             if owns_key(token, own, fill(own.text, words), [own, *self._all]):
                 continue
-            if options.unique is None or own.kind not in ("unique", "debounce"):
+            if options.unique is None or own.kind not in UNIQUE_KINDS:
                 raise PermanentError(f"job {own.job!r} can't be pushed on behalf of a tenant's token: its "
                                      f"{refusal_reason(token, own)}, or give {own.kind}= with the push")
             options = replace(options, unique=replace(options.unique, key=scoped_key(options.unique.key, token)))

@@ -81,6 +81,8 @@ async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: o
                 continue
             finally:
                 notified.clear()
+            if step is not None and await threads_of(store).run(step.peek):
+                return record
     finally:
         over.set()
         for subscription in subscriptions:

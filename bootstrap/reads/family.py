@@ -12,6 +12,7 @@ from callboard.core.durable.sagas import undone_by
 from callboard.core.errors import CodecError
 from callboard.core.monitoring.family import ChildView, Remedy, failed_with_child, read_failure, repeats_failure
 from callboard.core.records import JobState
+from callboard.core.scheduling.replacements import successors_of
 from callboard.core.storage.ids import CHILD, flow_of
 from callboard.core.storage.job_states import in_parts, states_of
 from callboard.core.workflows.plan import At
@@ -114,11 +115,14 @@ def remedies(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, Remedy]:
 
 def remedy_of(store: JobStore, job: JobRecord) -> Remedy:
     """Return the way to recover a job, considering its children too. A cancelled job may have compensations."""
-    if job.state is not JobState.FAILED:
-        undone = undone_by(store, [job.id]) if job.state is JobState.CANCELLED else {}
-        return Remedy(job, job.id, undone[job.id]) if undone else Remedy(job)
+    if job.state not in (JobState.FAILED, JobState.CANCELLED):
+        return Remedy(job)
+    successor = successors_of(store, [job.id]).get(job.id, "")
+    if job.state is JobState.CANCELLED:
+        undone = undone_by(store, [job.id])
+        return Remedy(job, job.id * bool(undone), undone.get(job.id, ""), successor=successor)
     below = _failed_below(store, job)
-    remedy = remedies(store, [job])[job.id]._replace(cause=_cause_among(below))
+    remedy = remedies(store, [job])[job.id]._replace(cause=_cause_among(below), successor=successor)
     if below and not remedy.compensated and (undone := undone_by(store, [one.id for one in below])):
         return remedy._replace(compensated=min(undone), undo=undone[min(undone)])
     return remedy

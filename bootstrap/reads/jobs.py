@@ -19,6 +19,7 @@ from callboard.core.limits.wait_lists import about_of, serial_key, tenant_and_ke
 from callboard.core.monitoring.job_filter import STATES as STATES  # noqa: PLC0414 - for the lists of jobs
 from callboard.core.monitoring.sleepers import due_ms_of
 from callboard.core.records import JobState
+from callboard.core.scheduling.replacements import with_causes
 from callboard.core.storage import tags
 from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.store_clock import instant
@@ -232,7 +233,8 @@ def views_of(store: JobStore, records: Sequence[JobRecord]) -> list[JobView]:
     """Return the views of jobs, with their parents and warnings."""
     parents = parent_ids(store, [record.id for record in records])
     warnings = read_warnings(store, [record.id for record in records])
-    return [view_of(record, parents.get(record.id), warnings.get(record.id, ())) for record in records]
+    return [view_of(record, parents.get(record.id), warnings.get(record.id, ()))
+            for record in with_causes(store, records)]
 
 
 def view_of(record: JobRecord, parent: str | None = None, warnings: tuple[JobWarning, ...] = ()) -> JobView:

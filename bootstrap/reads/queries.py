@@ -26,7 +26,7 @@ class Query:
         self.goal = f"published {name!r}"
         self.value: Any = None
 
-    def is_published(self) -> bool:
+    def peek(self) -> bool:
         """Read the value once. A wait also needs a subscription and the job's record, and retries in an outage."""
         with suppress(StoreUnavailable):
             return self._read()

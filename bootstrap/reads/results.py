@@ -49,6 +49,10 @@ class AwaitedStep(Protocol):
     goal: str
     value: Any
 
+    def peek(self) -> bool:
+        """Return True if one read, without the job's record, has found the value."""
+        ...
+
     def is_there(self, record: JobRecord) -> bool:
         """Read the step, and return True if it has its value."""
         ...
@@ -129,7 +133,8 @@ def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,
             left_s = min(deadline_s, until_s) - time.monotonic()
             if left_s <= 0:
                 raise too_late(store, record, timeout, step)
-            notified.wait(min(POLL_S, left_s))
+            if notified.wait(min(POLL_S, left_s)) and step is not None and step.peek():
+                return record
             notified.clear()
     finally:
         subscription.close()
@@ -192,6 +197,11 @@ def returned_by_each(store: JobStore, ended: Ended, *, return_exceptions: bool) 
 
 def returned_by(store: JobStore, record: JobRecord, now_ms: int | None = None) -> Any:
     """Return a finished job's or workflow's result. Raises JobFailed and ResultLost as `wait_result`."""
+    if record.state is JobState.CANCELLED:
+        from callboard.core.scheduling.replacements import with_causes  # noqa: PLC0415 - keeps a producer's import fast
+
+        if (replaced := with_causes(store, [record])[0]) is not record:
+            raise _failure(replaced)
     if record.name != FLOW_NAME:
         return result_of(store, record, store.store_now_ms() if now_ms is None else now_ms)
     from callboard.reads.workflows import cause_of, flow_result  # noqa: PLC0415 - keeps a producer's import fast

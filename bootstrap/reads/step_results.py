@@ -36,6 +36,10 @@ class StepResult:
         self._is_watched = False
         self.value: Any = None
 
+    def peek(self) -> bool:
+        """Return False: only the job's record says where its steps are."""
+        return False
+
     def is_there(self, record: JobRecord) -> bool:
         """Read the step. Raises JobFailed or NotFound if the job has ended without it."""
         names = self._read_workflow(record) if record.name == FLOW_NAME else self._read_job(record)

@@ -15,6 +15,7 @@ from callboard.core.errors import InvalidArgument, UsageError
 from callboard.core.job import Job
 from callboard.core.limits.wait_lists import about_of, serial_key, tenant_and_keys
 from callboard.core.registry import arguments_of, registry
+from callboard.core.scheduling.replacements import replacements_of
 from callboard.jobs import FunctionJob
 from callboard.testing.queues import store_of
 from callboard.testing.report import call_text, listing
@@ -215,13 +216,15 @@ def _named(job: object) -> tuple[JobDefinition, dict[str, Any]]:
 
 def _all(queue: Queue) -> list[PushedJob]:
     only = queue.only
-    return [_pushed(job) for job in store_of(queue).pushed if only is None or job.queue in only]
+    jobs = [job for job in store_of(queue).pushed if only is None or job.queue in only]
+    replacing = replacements_of(queue.store, [job.id for job in jobs])
+    return [_pushed(job, replacing[job.id].key if job.id in replacing else job.unique) for job in jobs]
 
 
-def _pushed(job: NewJob) -> PushedJob:
+def _pushed(job: NewJob, unique: str | None) -> PushedJob:
     arguments, options = arguments_of(job.name, job.body), read_body(job.body).options
     headers, tags = options.get("headers", {}), options.get("tags", ())
-    return PushedJob(job.id, job.name, job.queue, arguments, headers, job.delay_s, job.priority, job.unique,
+    return PushedJob(job.id, job.name, job.queue, arguments, headers, job.delay_s, job.priority, unique,
                      job.max_attempts, job.timeout_s, tags, job.at_most_once, job.expires_s, *tenant_and_keys(job.gate),
                      serial_key(job.gate), dict(about_of(job.gate or b"").costs))
 

@@ -37,7 +37,8 @@ def relatives(context: PageContext, job: JobRecord) -> list[tuple[str, str, str]
     found = [("Started by job", parent, context.to.job(parent))] if parent else []
     lineage = context.reads.get(("lineage", job.id), lambda: lineage_of(context.client.store, job.id))
     found += [(words, other, context.to.job(other))
-              for words, other in (("A fork of job", lineage.original), ("It was forked as", lineage.fork)) if other]
+              for words, other in (("A fork of job", lineage.original), ("It was forked as", lineage.fork),
+                                   ("It was replaced by job", remedy.successor)) if other]
     if remedy.cause:
         found.append(("It failed because of job", remedy.cause, context.to.job(remedy.cause)))
     if remedy.compensated:
@@ -49,7 +50,7 @@ def relatives(context: PageContext, job: JobRecord) -> list[tuple[str, str, str]
 def retry_buttons(context: PageContext, job: JobRecord) -> list[Ask]:
     """Return the retry button for a failed job, if a retry can help."""
     remedy = remedy_for(context, job)
-    if remedy.compensated or not context.may(COMMANDS["retry"].role):
+    if remedy.compensated or remedy.successor or not context.may(COMMANDS["retry"].role):
         return []
     parent = {} if remedy.retry.id == job.id else {"parent": remedy.retry.name}
     return [COMMANDS["retry"].ask({"id": remedy.retry.id, "job": remedy.retry.id, **parent})]

@@ -7,6 +7,7 @@ from datetime import datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.durable.published import newest_values
 from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.execution import output
@@ -17,11 +18,12 @@ from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.messages import RetryFailed
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.forecast import ends_ms
-from callboard.core.monitoring.previews import preview
+from callboard.core.monitoring.previews import MASK, is_secret, preview
 from callboard.core.monitoring.search import typed
 from callboard.core.monitoring.sleepers import is_asleep, wakes_ms
 from callboard.core.records import JobState, Token
 from callboard.core.scheduling.debounce import find_job
+from callboard.core.scheduling.replacements import with_key
 from callboard.core.storage.history import has_slept
 from callboard.core.storage.ids import flow_of, is_member
 from callboard.core.text.printable import span
@@ -157,7 +159,8 @@ def page(context: PageContext) -> dict[str, Any]:
     found = job_of(context, job_id)
     if found is None:
         raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
-    record = context.shown(found)
+    unique = context.reads.get(("unique", job_id), lambda: with_key(context.client.store, found).unique)
+    record = context.shown(found._replace(unique=unique))
     over = record.finished_ms is not None
     scale = Scale(record.pushed_ms, record.finished_ms if record.finished_ms is not None else context.now.now_ms)
     error = read_error(record.error)
@@ -182,6 +185,7 @@ def page(context: PageContext) -> dict[str, Any]:
             context.client.store, job_id, context.masks)) if context.person.sees else None,
         "inbox": inbox, "messages": [value_text(preview(one, CALL_MAX, context.person.masks), CALL_MAX)
                                      for one in inbox.messages if context.person.sees],
+        "published": _published(context, job_id),
         "entity": [(key, context.to.page("entity", key=key))] if (key := serial_key(record.gate)) else [],
         "job_keys": [(key, context.to.page("work", key=key)) for key in tenant_and_keys(record.gate)[1]],
         "tags": [(tag, context.to.page("jobs", q=typed("tag", tag))) for tag in view_of(record).tags],
@@ -195,6 +199,16 @@ def _arguments(context: PageContext, record: JobRecord) -> list[tuple[str, str]]
     most = max(CALL_MAX, ARGUMENTS_MAX // max(1, sum(len(text) > CALL_MAX for _, text in texts)))
     left_out = [("…", f"{len(arguments) - len(texts):,} more")] if len(arguments) > len(texts) else []
     return [*((name, text if len(text) <= most else f"{text[:most]}…") for name, text in texts), *left_out]
+
+
+def _published(context: PageContext, job_id: str) -> tuple[list[tuple[str, str]], str]:
+    """Return the name and text of the newest published values, and what is left out. Names may be data, too."""
+    if not context.person.sees:
+        return [], ""
+    values, left_out = context.reads.get(("values", job_id), lambda: newest_values(context.client.store, job_id))
+    masks, most = context.person.masks, ARGUMENTS_MAX // max(1, len(values))
+    return [(name, MASK if is_secret(name, masks) else value_text(preview(value, most, masks), ARGUMENTS_MAX))
+            for name, value in values.items()], left_out
 
 
 def _editing(context: PageContext, job: JobRecord) -> dict[str, Any]:

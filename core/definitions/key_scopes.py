@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from callboard.core.definitions.definition import JobDefinition
     from callboard.core.grants import ApiToken
 
-Kind = Literal["serial", "limit", "unique", "debounce", "tags"]
+Kind = Literal["serial", "limit", "unique", "debounce", "replace", "tags"]
+UNIQUE_KINDS: Final = ("unique", "debounce", "replace")
 _MIN_CHARS: Final[dict[type, int]] = {int: 1, date: 10, datetime: 19, UUID: 36}
 """The shortest text of types that have a fixed form. Separators within that length are a part of the value."""
 _DIGEST: Final = re.compile(rf"(?:#| ~job )[0-9a-f]{{{DIGEST_DIGITS}}}\Z")
@@ -107,7 +108,8 @@ def patterns_of(definition: JobDefinition, shared_keys: Collection[str]) -> list
     if options.serial is not None:
         found.append(pattern("serial", options.serial))
     if options.unique is not None:
-        found.append(pattern("unique" if options.unique.debounce is None else "debounce", options.unique.key))
+        unique = options.unique
+        found.append(pattern("replace" if unique.replace else "debounce" if unique.debounce else "unique", unique.key))
     return found
 
 
@@ -123,8 +125,8 @@ def owns_key(token: ApiToken, own: KeyPattern, key: str, patterns: Iterable[KeyP
     """Return whether a token may use the key that `own` has made, given the patterns of all jobs."""
     if own.kind == "tags":
         return own.shared or owns_tag(token, key, patterns)
-    if own.shared:  # to share a debounce key would be to replace another tenant's job
-        return own.kind != "debounce" or token.tenant is None
+    if own.shared:  # to share such a key would be to replace another tenant's job
+        return own.kind not in ("debounce", "replace") or token.tenant is None
     # A limit without the tenant protects a common resource. It holds no data, and tenants take turns under it.
     lacks_tenant = own.tenant is None and own.kind != "limit"
     if _DIGEST.search(key) or (token.tenant is not None and (lacks_tenant or own.parse(key) is None)):

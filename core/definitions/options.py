@@ -46,7 +46,7 @@ class Unique:
     """A deduplication key, and the time for which a job holds it.
 
     Pushing with a held key creates no job, and returns the holder's id. A job that is cancelled, expired, purged or
-    forgotten releases its key. Give at most one of `until`, `period` and `debounce`.
+    forgotten releases its key. Give at most one of `until`, `period`, `debounce` and `replace`.
 
     Args:
         key: 1 to 200 printable characters. All queues of a store share the keys.
@@ -55,6 +55,8 @@ class Unique:
         period: Seconds or a timedelta for which the key is held from the push, even if the job ends sooner.
         debounce: Seconds or a timedelta. Of a burst of pushes only the last one runs: this long after it, and at most
             ten times as long after the first. Until then the key is held against debounced pushes of the same job.
+        replace: If true, the newest push wins: each makes a new job and cancels the key's previous one, whether that
+            waits, sleeps or runs. Such keys are separate from the others.
 
     Raises:
         InvalidArgument: A value has the wrong type or is out of range, or the arguments conflict.
@@ -70,6 +72,7 @@ class Unique:
     until: Literal["done", "started"] = "done"
     period: float | timedelta | None = None
     debounce: float | timedelta | None = None
+    replace: bool = False
 
     def __post_init__(self) -> None:
         """Check the values."""
@@ -86,6 +89,9 @@ class Unique:
             if self.until != "done" or self.period is not None:
                 raise InvalidArgument("Unique takes debounce= without until= and period=: the key is held until the "
                                       "job is due")
+        if flag(self.replace, "Unique(replace=...)") and (self.until != "done" or self.period or self.debounce):
+            raise InvalidArgument("Unique takes replace=True without until=, period= and debounce=: the key is held "
+                                  "until the next push")
 
     @property
     def debounce_s(self) -> float | None:

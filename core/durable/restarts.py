@@ -38,7 +38,8 @@ from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList
 from callboard.core.leader.retry_now import due_now
 from callboard.core.lifecycle import FINISHED, HELD, LIVE, Event
 from callboard.core.records import JobState, NewJob, Token, UniqueUntil
-from callboard.core.storage import tags
+from callboard.core.scheduling.replace import live_holder, push
+from callboard.core.scheduling.replacements import successors_of, with_key
 from callboard.core.storage.batches import unpack_options
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 from callboard.core.storage.job_states import in_parts, states_of
@@ -165,6 +166,8 @@ def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -
     job, history = stored.job, stored.history
     if reason := refusal(action, job) or _refusal_by_entries(stored):
         raise _refused(action, job.id, reason)
+    if action == "rerun" and (successor := successors_of(stored.store, [job.id]).get(job.id)):
+        raise _refused(action, job.id, f"job {successor} has replaced it: fork it")
     read_body(job.body)
     if not history and is_fork(job.body):
         raise _refused(action, job.id, "it is a fork whose steps were never copied, so all of them would run again: "
@@ -279,7 +282,10 @@ def fork(restart: Restart, fork_id: str) -> bool:
         ResultLost: A large result is gone.
     """
     store, job = restart.stored.store, restart.stored.job
-    if (holder := tags.push(store, [replace(job_like(job), id=fork_id, waits=True)]).ids[0]) != fork_id:
+    new, holder = replace(job_like(job), id=fork_id, waits=True), None
+    if job.unique is None and (key := with_key(store, job).unique):  # a repair must cancel no newer job
+        new, holder = replace(new, unique=key, replaces=True), live_holder(store, key)
+    if (holder := holder or push(store, [new]).ids[0]) != fork_id:
         raise _refused("fork", job.id, f"job {holder} holds its unique key: try again when that is released")
     pushed = store.job(fork_id)
     if pushed and is_unfinished_fork(pushed) and (pushed.name, pushed.body) == (job.name, as_fork(job.body)):

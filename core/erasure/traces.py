@@ -11,7 +11,7 @@ from callboard.core.erasure.entries import PAGE, all_entries, rewrite_entries
 from callboard.core.execution import large_results
 from callboard.core.execution.large_results import LARGE, files_of, kept_in
 from callboard.core.kv.compare_and_set import move_guard
-from callboard.core.kv.kinds import AWAITS, CAUSES, EVENT, SAGA, UNDO, WAKES
+from callboard.core.kv.kinds import AWAITS, CAUSES, EVENT, REPLACING, SAGA, UNDO, WAKES
 from callboard.core.kv.values import ByIds, Change, Drop, Sweep
 from callboard.core.leader.wakeups import Seen, is_on_its_way, wake_up
 from callboard.core.limits.serial import KEPT
@@ -96,7 +96,8 @@ class Traces:
         feed = self.feed()
         for part in in_parts(ids, PAGE):
             self._release_keys(part)
-            store.apply_changes([Change([drop for job_id in part for drop in approvals.drops(job_id)])])
+            store.apply_changes([Change([drop for job_id in part
+                                         for drop in (*approvals.drops(job_id), Drop(REPLACING, job_id))])])
         for items in in_parts(feed):
             store.apply_changes([*(Change(acks=[one.n]) for one in items), Change(feed_items=RELOAD)])
         for part in in_parts(ids, PAGE):  # after the feed, from which the leader would write a plan again

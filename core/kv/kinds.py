@@ -53,6 +53,8 @@ CAUSES: Final = "causes"
 SAGA: Final = "saga"
 UNDO: Final = "undo"
 """See `core/durable/sagas.py`."""
+REPLACING: Final = "replacing"
+"""See `core/scheduling/replacements.py`."""
 STATE: Final = "state"
 """See `core/durable/state.py`."""
 INBOX: Final = "inbox"
@@ -75,6 +77,7 @@ KINDS: Final = {
     APPROVAL: Kind(Owner.JOB, End.AFTER_USE),
     SAGA: Kind(Owner.JOB, End.AFTER_USE),
     UNDO: Kind(Owner.JOB, End.AFTER_USE),
+    REPLACING: Kind(Owner.JOB, End.AFTER_USE),
     "holds": Kind(Owner.JOB, End.AFTER_USE),
     "turn": Kind(Owner.JOB, End.AFTER_USE),
     "large": Kind(Owner.JOB, End.AFTER_USE),

@@ -12,6 +12,7 @@ from callboard.core.lifecycle import Event
 from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.limits.wait_lists import Joined
 from callboard.core.records import JobState
+from callboard.core.scheduling.replacements import check_not_replaced
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
@@ -34,6 +35,7 @@ def retry(store: JobStore, job_id: str, token: Token | None) -> None:
     """
     if undone_by(store, [job_id]):
         raise Conflict(describe_compensated(job_id), job=job_id)
+    check_not_replaced(store, job_id)
     try:
         store.retry_failed(job_id, token)
     except NotFound:

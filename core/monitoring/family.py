@@ -52,12 +52,14 @@ class Remedy(NamedTuple):
         compensated: A job whose compensations have begun, so that no retry helps: itself, or a parent or child.
         undo: The workflow that runs those compensations; empty if its id is encrypted.
         cause: The child or step whose own failure has made this job fail.
+        successor: The job that has replaced it.
     """
 
     retry: JobRecord
     compensated: str = ""
     undo: str = ""
     cause: str = ""
+    successor: str = ""
 
 
 class Failure(NamedTuple):
@@ -102,6 +104,8 @@ def describe_progress(child: ChildView, *, with_message: bool = False) -> str:
 
 def describe_remedy(job_id: str, remedy: Remedy, *, hints: bool = True) -> str:
     """Return the advice for a failed job. Without `hints`, a command appears only if it is the whole advice."""
+    if remedy.successor:
+        return f"job {remedy.successor} has replaced it" + ", and compensations have begun" * bool(remedy.compensated)
     if remedy.compensated:
         whose = "its compensations" if remedy.compensated == job_id else f"compensations of job {remedy.compensated}"
         shows = f"; `callboard job {shlex.quote(remedy.undo)}` shows them" if hints and remedy.undo else ""

@@ -133,7 +133,8 @@ def _cut_off(job: JobRecord) -> int:
 
 def _ended(job: JobRecord, around: WaitContext) -> Reason:
     when, remedy = _ago(job.finished_ms, around), around.remedy or Remedy(job)
-    advice = f"; {describe_remedy(job.id, remedy)}" if job.state is JobState.FAILED or remedy.compensated else ""
+    has_advice = job.state is JobState.FAILED or remedy.compensated or remedy.successor
+    advice = f"; {describe_remedy(job.id, remedy)}" if has_advice else ""
     text = {
         JobState.COMPLETED: f"it completed {when}, at attempt {job.attempts}",
         JobState.FAILED: f"it failed permanently {when}{_because(job)}",

@@ -14,6 +14,7 @@ from callboard.core.kv.compare_and_set import ask_guard, decide_and_write, hold_
 from callboard.core.kv.store import KvStore
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
 from callboard.core.records import Backoff, NewJob, ScheduleRow, UniqueUntil
+from callboard.core.scheduling.replacements import with_requests
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -23,7 +24,8 @@ if TYPE_CHECKING:
 
 CRON: Final = "cron"
 WRITTEN: Final = "cron"
-"""The guard bumped when an entry is written, paused or removed, and when a debounced job is new or due sooner.
+"""The guard bumped when an entry is written, paused or removed, when a debounced job is new or due sooner, and by a
+replacing push.
 
 Stores return its version to the leader, in the field `entries`.
 """
@@ -45,7 +47,7 @@ _JOB: Final[Mapping[str, tuple[type, ...]]] = {
     "id": (str,), "name": (str,), "queue": (str,), "body": (bytes,), "priority": (int,), "delay_s": _NUMBER,
     "max_attempts": (int, _NONE), "timeout_s": (*_NUMBER, _NONE), "backoff": (list, _NONE), "unique": (str, _NONE),
     "unique_period_s": (*_NUMBER, _NONE), "expires_s": (*_NUMBER, _NONE), "result_ttl_s": _NUMBER,
-    "gate": (bytes, _NONE), "waits": (bool,),
+    "gate": (bytes, _NONE), "waits": (bool,), "replaces": (bool,),
 }
 _JOB_FIELDS: Final = tuple(field.name for field in fields(NewJob) if field.name != "eta_ms")  # stored jobs have none
 _DEFAULTS: Final = {field.name: field.default for field in fields(NewJob)}
@@ -184,8 +186,8 @@ def _fired(existing: Mapping[str, KvEntry], ticks: Sequence[Tick]) -> tuple[dict
         follows.append(True)
         jobs.setdefault(row.name, []).extend(tick.jobs)
         rows[row.name] = row._replace(last_tick_ms=tick.tick_ms, fired_ms=tick.tick_ms if tick.jobs else row.fired_ms)
-    return {name: Change((_moved(existing[name], rows[name]),), (Expect(CRON, name, existing[name].version),),
-                         jobs=pushed)
+    return {name: with_requests(Change((_moved(existing[name], rows[name]),),
+                                       (Expect(CRON, name, existing[name].version),), jobs=pushed))
             for name, pushed in jobs.items()}, follows
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+from dataclasses import replace
 
 from durable_memory import executed
 from durable_model import Model
@@ -22,7 +23,8 @@ def disturbed_variants(model):
 
 def model_of(seed, *, transactions=True, disturbances=(0, 1, 1, 2, 2, 3, 4)):
     rng = random.Random(seed)
-    model = Model(Generator(rng, transactions=transactions).program())
+    program = Generator(rng, transactions=transactions).program()
+    model = Model(replace(program, publishes=seed % 3 == 1, replaces=seed % 4 == 1))
     for _ in range(rng.choice(disturbances)):
         if choices := disturbed_variants(model):
             action = rng.choice(sorted({action for action, _ in choices}))  # also those that few points allow

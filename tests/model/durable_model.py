@@ -58,6 +58,7 @@ class Run:
     names: set = field(default_factory=set)
     received: set = field(default_factory=set)
     caught: dict = field(default_factory=dict)  # errors that are not stored yet
+    published: list | None = None  # likewise
     emitted: int = 0
     cleanups: int = 0
     stop: str = ""
@@ -80,6 +81,7 @@ class Record:
         self.before, self.earlier_compensations = {}, set()  # `before`: the names stored before each step
         self.inbox, self.takes = [], set()  # `takes`: those that got messages
         self.has_saved = self.undone = self.retried = self.is_first = False
+        self.published, self.is_replaced = None, False
         self.ending = [label, label + STOPPED]  # the jobs that its ending has waited for or run
 
     @property
@@ -195,11 +197,13 @@ class Model:
         match action:
             case "cancel" | "cancel main":
                 self.cancel(job if action == "cancel" else main)
+                main.is_replaced |= self.program.replaces and main.state == "cancelled"  # N1
             case "purge":
                 self.purge(job if is_running else None)
             case "retry":  # E7
-                self.operations.append("retry refused" if main.undone else "retried")
-                if not main.undone:
+                main.is_replaced = self.program.replaces  # N2
+                self.operations.append("retry refused" if main.undone or main.is_replaced else "retried")
+                if self.operations[-1] == "retried":
                     self.retry(main)
             case "reuse id":  # the operator forgets a failed job first. Any other id that is known makes no job.
                 if main.state in ("failed", "gone"):
@@ -257,6 +261,7 @@ class Model:
         self.retry(job)
 
     def rewind(self, job, kept):  # F1
+        job.published = None  # P3
         if job.takes - kept:
             job.warnings.add("messages_not_kept")
         job.mailbox = {name: event for name, event in job.mailbox.items() if name in kept or not (
@@ -313,6 +318,7 @@ class Model:
             return run.stop
         if job.code.hook == "fails" and count == 1:
             return "error"
+        self.store_values(job)
         return run.stop if run.stop and job.code.strict else "returned"
 
     def forget(self, job, error):  # R2: also an error whose handler raises before it begins another call
@@ -370,6 +376,8 @@ class Model:
     def block(self, job, statements, suffix):
         for statement in statements:
             name = statement.name + suffix
+            if self.program.publishes:
+                job.run.published, job.run.is_durable = [name, *job.run.seen], True
             pause = Point(job.label, "asleep before", name)
             if self.program.actions_at(pause):
                 self.sleep(job, f"pause {name}", pause.phase, name, ("wake", *OPERATIONS))
@@ -435,6 +443,11 @@ class Model:
     def go_on(self, job):  # R2
         job.errors |= job.run.caught
         job.run.caught.clear()
+        self.store_values(job)
+
+    def store_values(self, job):  # P1, P2
+        if job.run.published and not job.run.stop:
+            job.published = job.run.published
 
     def fail(self, job, error):
         job.run.caught[error.call] = error

@@ -166,6 +166,8 @@ class Program:
     main: Job
     serial: bool = False  # it has a key, for which FOLLOWER waits
     disturbances: tuple = ()
+    publishes: bool = False  # before each statement, a job publishes that statement's name and what it has seen
+    replaces: bool = False  # main has a replacing key. The operator cancels it by a push, and pushes before a retry
 
     @property
     def reuser(self):

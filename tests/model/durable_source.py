@@ -44,6 +44,7 @@ def options_of(statement):
 class Writer:
     def __init__(self, program, job):
         self.is_async, self.in_loop = job.is_async, False
+        self.publishes = program.publishes
         self.disturbed = {(point.phase, point.name.partition(".")[0]) for _, point in program.disturbances}
 
     def call(self, verb, *arguments, of="job"):
@@ -53,6 +54,7 @@ class Writer:
         lines = []
         for statement in statements:
             name = repr(statement.name) + " + i" * self.in_loop
+            lines += [f"job.publish('at', [{name}, *run.seen])"] * self.publishes
             if ("asleep before", statement.name) in self.disturbed:
                 lines += [f"if run.sleeps_before({name}):", "    " + self.call("receive", f"run.pause({name})")]
             if ("before", statement.name) in self.disturbed:

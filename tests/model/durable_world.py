@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from contextlib import suppress
+from contextvars import Context
 from typing import NamedTuple
 
 from durable_jobs import DEFINITIONS, TIMEOUTS_S, definition_name
@@ -130,13 +131,23 @@ class World:
 
     # The operator, and the senders
 
-    def push(self, label, job_id, queue_name):
+    def push(self, label, job_id, queue_name, **options):
         job = DEFINITIONS[self.definition("", label, label)].bind(self.name, label, label)
-        self.queue.push(job, id=job_id, queue=queue_name, **{"serial": self.name} if self.program.serial else {})
+        self.queue.push(job, id=job_id, queue=queue_name, serial=self.name if self.program.serial else None, **options)
+
+    @property
+    def unique(self):
+        return callboard.Unique(self.name, replace=True) if self.program.replaces else None
+
+    def replace(self):
+        """Push a newer job that never runs, and not as the job within which the operator acts."""
+        job = DEFINITIONS[self.definition("", "main", "main")].bind(self.name, "newer", "main")
+        if self.unique:
+            self.queue.cancel(Context().run(self.queue.later, 86_400, job, queue=SPARED, unique=self.unique))
 
     def start(self):
         self.ids["main"] = self.name
-        self.push("main", self.name, self.queue_name)
+        self.push("main", self.name, self.queue_name, unique=self.unique)
         if self.program.serial:
             self.push("follower", f"{self.name}-follower", SPARED)
         self.reach("main", "pushed")
@@ -147,6 +158,8 @@ class World:
 
     def operate(self, action, label):
         match action:
+            case "cancel" | "cancel main" if self.unique and (label == "main" or action == "cancel main"):
+                self.replace()
             case "cancel" | "cancel main":
                 self.queue.cancel(self.ids[label if action == "cancel" else "main"])
             case "purge":
@@ -154,6 +167,7 @@ class World:
             case "prune":
                 self.queue.store.prune_finished()
             case "retry":
+                self.replace()
                 try:
                     self.queue.failed.retry(self.name)
                     self.operations.append("retried")
@@ -249,11 +263,19 @@ class World:
         if "crash" in actions and status != "completed":  # these are logged at once, and stored with the next write
             warnings |= job.warnings & {"step_options_ignored", "arguments_changed"}
         pairs = [(f"warnings of {job.label}", job.warnings, warnings)]
+        if self.program.publishes:
+            pairs.append((f"value of {job.label}", job.published, self.value(view.id)))
+        if status == "cancelled":
+            pairs.append((f"{job.label} was replaced", job.is_replaced, view.error_kind == "Replaced"))
         if status == "completed":
             pairs += [(f"result of {job.label}", job.result, view.result),
                       (f"messages left for {job.label}", job.inbox, self.queue.inbox(view.id).messages),
                       (f"stream of {job.label}", [value for _, value in job.stream], self.stream(view.id))]
         return pairs
+
+    def value(self, job_id):
+        with suppress(callboard.JobFailed, callboard.NotFound):
+            return self.queue.query(job_id, "at", timeout=0)
 
     def stream(self, job_id):
         pieces = []

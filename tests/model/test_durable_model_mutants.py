@@ -9,10 +9,13 @@ from callboard.backends.executors.durable import inbox_waits, stops
 from callboard.backends.executors.durable.job_steps import JobSteps
 from callboard.backends.executors.durable.run_state import Call, RunState
 from callboard.backends.executors.durable.step_calls import StepCall
+from callboard.backends.executors.durable.value_buffer import ValueBuffer
 from callboard.backends.executors.job_runner import Run
 from callboard.core.durable import restarts
 from callboard.core.durable.events import Receiver
 from callboard.core.execution import ending
+from callboard.core.leader import retry_now
+from callboard.core.scheduling import replace
 
 SEEDS = range(3000)
 """A mutant's search ends at the first program that differs, so no seed has to be recorded."""
@@ -38,6 +41,9 @@ MUTANTS = {
     "event: it counts for every job": (Receiver, "other_owner", lambda *_: ""),
     "take: the messages stay": (inbox_waits, "Drop", lambda kind, _: restarts.Drop(kind, "")),
     "take: senders don't learn of the sleep": (inbox_waits.Take, "register", skip),
+    "value: it is never stored": (ValueBuffer, "commit", skip),
+    "replace: the old job goes on": (replace, "decide", skip),
+    "replace: a retry revives the old job": (retry_now, "check_not_replaced", skip),
     "restart: a rerun keeps its answers": (restarts, "_drop_events", lambda _: []),
     "restart: a fork loses its answers": (restarts, "_copy_events", lambda *_: []),
     "restart: the stream is not rolled back": (restarts, "_roll_back_stream", lambda _: restarts.Change()),

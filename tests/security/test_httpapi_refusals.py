@@ -31,6 +31,7 @@ APPROVAL_ROUTES = [("GET", "/v1/approvals"), *(
     (method, base + rest) for base in ("/v1/jobs/{id}", "/v1/links/{link}")
     for method, rest in [("GET", "/approvals"), ("POST", "/approvals/approved")])]
 MESSAGE_ROUTES = [("POST", "/v1/jobs/{id}/messages"), ("POST", "/v1/links/{link}/messages")]
+VALUE_ROUTES = [("GET", "/v1/jobs/{id}/values/approved"), ("GET", "/v1/links/{link}/values/approved")]
 FOREVER_MS = 1 << 50
 TOKEN = ApiToken(0, FOREVER_MS, read=True, send=("approved",), cancel=True, name="shop", push=("http.ask",))
 LINK = Link(FOREVER_MS, FOREVER_MS, read=True, send=("approved",), cancel=True, job_id="ours")
@@ -116,6 +117,12 @@ def test_a_link_on_each_route(make_api, name):
     assert [status_of(make_api, *route, signed) for route in LINK_ROUTES] == expected
 
 
+def test_a_published_value_needs_the_grant_of_a_result(make_api):
+    for route, grants in zip(VALUE_ROUTES, (TOKENS, LINKS), strict=True):
+        for name, (signed, (_, of_result, *_)) in grants.items():
+            assert status_of(make_api, *route, signed) == of_result, name
+
+
 @callboard.job(name="refusals.question", tenant="acme")
 def question():
     return callboard.current_job().receive("approved", question="Refund order 60?")
@@ -157,6 +164,7 @@ def test_the_tables_have_each_route_of_the_document(http):
     documented = {(method.upper(), path.replace("{name}", "approved")) for path in paths for method in paths[path]}
     tried = {(method, path.partition("?")[0]) for method, path in TOKEN_ROUTES + LINK_ROUTES + APPROVAL_ROUTES}
     tried |= set(MESSAGE_ROUTES)
+    tried.update(VALUE_ROUTES)
     assert documented == tried - {("GET", "/v1/links/{link}/why")}
 
 

@@ -288,3 +288,19 @@ def test_open_request_does_not_follow_its_id_to_another_tenants_job(http, queue,
     text = http.get(f"/v1/jobs/reused/{route}", headers=bearer(tenant="a")).text
     assert queue.result("reused", 0) == "private"
     assert "private" not in text
+
+
+@pytest.mark.parametrize("job", ["job", "parent"])
+@pytest.mark.parametrize("pattern", ["build", "{item}", "{shop}-{item}", "k:{shop}:{item}"])
+def test_a_token_replaces_only_the_jobs_of_its_tenant(http, queue, pattern, job):
+    define_parent("parent", define(unique=callboard.Unique(pattern, replace=True), delay=60), "push")
+    for shop, item in [("a", "b-1"), ("a-b", "1"), ("b", "b-1"), ("b", "b-1")]:
+        assert push(http, shop, item, job).status_code == 201
+        testing.drain(queue)
+    assert [one.state for one in queue.jobs(name="http.job")] == ["waiting", "cancelled", "waiting", "waiting"]
+
+
+def test_a_token_does_not_replace_another_tenant_that_the_application_gave_its_key(http, queue):
+    job = define(item_type=int, unique=callboard.Unique("k:{shop}:{item}", replace=True))
+    other = queue.push(job.bind("b", 1), unique=callboard.Unique("k:a:1", replace=True))
+    assert (push(http, "a", 1).status_code, queue.job(other).state) == (409, "waiting")

@@ -46,6 +46,7 @@ def chat(name, then=""):
     job.step("large", lambda: name * 20_000)
     job.progress(0.5, name)
     job.emit(name)
+    job.publish(f"status of {name}", name)
     job.run("child", echo.bind(name), parent_close_policy="cancel")
     if then == "fail":
         raise callboard.PermanentError(name)
@@ -80,7 +81,7 @@ def add_customer(engine, name):
     engine.work()
     queue.send(f"asleep:{name}", f"unread by {name}", name)
     push("waiting", expires=90 * 86_400)
-    queue.send(push("delayed", delay=3_600), name, name)
+    queue.send(push("delayed", delay=3_600, unique=callboard.Unique(f"remind:{name}", replace=True)), name, name)
     store.cancel(push("cancelled"))
     for _ in range(2):
         push("purged", queue="purged")

@@ -410,3 +410,23 @@ def test_why_cuts_an_error_after_a_word(days: Shown):
     days.queue.push(wordy.bind(), id="j")
     days.work()
     assert " unreadable…; `callboard failed retry j`" in days.why("j").sentence
+
+
+@callboard.job(name="shown.publisher", unique=callboard.Unique("cart:ada", replace=True))
+def publisher():
+    job = callboard.current_job()
+    job.publish(EVIL, {"item": "green tea", "password": "hunter2"})
+    job.publish("api_token", "hunter2")
+    job.receive("checkout")
+
+
+def test_the_page_shows_published_values_and_the_replacing_job(days):
+    days.queue.push(publisher.bind(), id="old")
+    days.work()
+    days.queue.push(publisher.bind(), id="new")
+    assert days.why("old").sentence.endswith("; job new has replaced it")
+    texts = ("green tea", "cart:ada", "It was replaced by job", "hunter2", EVIL)
+    page, redacted = days.board.page("job", id="old"), days.board_for("read", seeing=Role.OPERATE).page(
+        "job", id="old")
+    assert [one in page for one in texts] == [True, True, True, False, False]
+    assert [one in redacted for one in texts] == [False, False, True, False, False]

@@ -286,3 +286,21 @@ def test_one_link_or_tenant_can_not_take_all_streams():
 def test_a_full_queue_is_429(shop):
     callboard.Client().limit("default", max_depth=1)
     assert [push(shop, "add", {"a": 1}).status_code for _ in range(2)] == [201, 429]
+
+
+@callboard.job(name="routes.publisher", unique=callboard.Unique("publisher", replace=True))
+def publisher():
+    callboard.current_job().publish("cart/items", ["tea"])
+
+
+def test_a_published_value_is_served_or_its_absence_explained(http, queue):
+    def get(path):
+        return http.get(f"/v1/jobs/{path}", headers=bearer(jobs=["routes.*"]))
+
+    for job_id in ("old", "new"):
+        queue.push(publisher.bind(), id=job_id)
+    assert get("new/values/cart%2Fitems?wait=0.01").status_code == 202
+    testing.drain(queue)
+    assert get("new/values/cart%2Fitems").json() == {"value": ["tea"]}
+    assert [get(path).status_code for path in ("new/values/x", "new/values/%00", "old/values/x")] == [404, 422, 409]
+    assert "Replaced" in get("old").text

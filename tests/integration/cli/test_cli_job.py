@@ -108,3 +108,19 @@ def test_no_command_shows_what_steers_a_terminal_or_cuts_a_line(place):
                 assert [c for c in shown.out + shown.err if not (c.isprintable() or c == "\n")] == [], command
                 assert not more or [json.loads(line) for line in shown.out.splitlines()], command
         assert place.run("failed", "show", job_id, "--json").json["error"] == message
+
+
+@pytest.mark.slow
+def test_job_shows_published_values_and_a_replacing_key(place):
+    (place.folder / "carts.py").write_text(
+        "import callboard\n@callboard.job\ndef cart():\n    job = callboard.current_job()\n"
+        "    job.publish('items', ['tea'])\n    job.receive('checkout')\n")
+    push = ("push", "cart", "--unique", "cart:7", "--replace", "--id")
+    with place.node(app="carts"):
+        place.ok(*push, "old")
+        assert place.client.queue.query("old", "items", 60) == ["tea"]
+        place.ok(*push, "new")
+        assert place.client.queue.results(["old"], 60, return_exceptions=True)[0].kind == "Replaced"
+    text = place.ok("job", "old")
+    assert all(one in text for one in ('value     items = ["tea"]', "unique    cart:7", "job new has replaced it"))
+    assert place.run("job", "old", "--json").json["values"] == {"items": ["tea"]}

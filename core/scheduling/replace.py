@@ -1,0 +1,162 @@
+"""`Unique(replace=True)`: the newest job of a key cancels the others. `replacements.py` has the entries.
+
+One transaction can't both push and cancel. So a push writes its job with a request, and then settles the key: one
+transaction cancels all but the job that the store has numbered last. The leader settles what a pusher has left.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import groupby
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.durable.children import ancestors_of
+from callboard.core.errors import Conflict, PushOutcomeUnknown, StoreUnavailable, WriteOutcomeUnknown
+from callboard.core.execution.run_entries import TOPIC, put_saga
+from callboard.core.job import job_here
+from callboard.core.kv.compare_and_set import TRIES_MAX, ask_guard, move_guard
+from callboard.core.kv.kinds import DATA, REPLACING
+from callboard.core.kv.store import scan
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Move, Put
+from callboard.core.lifecycle import LIVE, Event
+from callboard.core.records import JobState, PushReceipt, Retried
+from callboard.core.scheduling import replacements
+from callboard.core.scheduling.replacements import NO_PUSHER, Pusher, Replacement, Request, put_replacement
+from callboard.core.scheduling.stored_cron import WRITTEN
+from callboard.core.storage import tags
+from callboard.core.storage.ids import flow_of
+from callboard.core.storage.job_states import in_parts, states_of
+from callboard.core.workflows.reused_ids import remove_earlier_jobs
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from callboard.core.kv.values import KvEntry
+    from callboard.core.ports import JobStore
+    from callboard.core.ports.operators import ProgressCallback
+    from callboard.core.records import Epoch, JobRecord, NewJob
+
+_PART: Final = 100
+"""Jobs per store call. Each may have a megabyte."""
+_LATEST: Final = "latest "
+
+
+def push(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
+    """Push jobs and workflows as `tags.push` does. If any of them replaces, they are written one by one."""
+    if not any(job.replaces for job in jobs):
+        return tags.push(store, jobs)
+    each = (list(group) for _, group in groupby(jobs, lambda job: flow_of(job.id)))
+    receipts = [_push_one(store, one) if one[0].replaces else tags.push(store, one) for one in each]
+    return PushReceipt(tuple(job_id for one in receipts for job_id in one.ids), sum(one.new for one in receipts),
+                       notified=False)
+
+
+def _push_one(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
+    tags.index(store, jobs)
+    ids, new = tuple(job.id for job in jobs), None
+    try:
+        new = _write(store, jobs)
+        _settle(store, replacements.digest_of_key(jobs[0].unique or ""), None, ids[0])
+    except StoreUnavailable as error:
+        if new is None and not isinstance(error, WriteOutcomeUnknown):
+            raise
+        raise PushOutcomeUnknown(f"{error.message}; the job may have been pushed, and then replaces the earlier one: "
+                                 f"push again with id={ids[0]!r}", ids, cause=error) from error
+    return PushReceipt(ids, new, notified=False)
+
+
+def _write(store: JobStore, jobs: Sequence[NewJob]) -> int:
+    """Write a job or workflow with its request, unless its id is known. Return the number of new jobs."""
+    pusher = NO_PUSHER if (caller := job_here()) is None else Pusher(
+        flow_of([caller.job_id, *ancestors_of(store, caller.job_id)][-1]), caller.job_id, caller.token)
+    change = replacements.with_requests(Change([move_guard(WRITTEN)], jobs=jobs, fresh=True), pusher)
+    for may_be_reused in (len(jobs) > 1, False):
+        with suppress(Conflict):
+            store.apply_changes([change], durable=True)
+            return len(jobs)
+        if not may_be_reused or store.job(jobs[0].id) is not None:
+            break
+        remove_earlier_jobs(store, [job.id for job in jobs[1:]])
+    return 0
+
+
+def settle_all(store: JobStore, epoch: Epoch) -> bool:
+    """Settle the keys of a page of requests. Return True if there were any, so that another call is due."""
+    page = next(filter(None, scan(store, REPLACING, 10 * _PART)), ())
+    for digest in dict.fromkeys(entry.line for entry in page):
+        _settle(store, digest, epoch)
+    return bool(page)
+
+
+def _settle(store: JobStore, digest: str, epoch: Epoch | None, own_id: str = "") -> None:
+    """Settle a key's requests, unless another caller has settled that of `own_id`. The leader does what is left."""
+    for _ in range(TRIES_MAX):
+        latest, requests = store.read_entries([ByIds(DATA, [_LATEST + digest]),
+                                               InList(REPLACING, digest, _PART)]).entries
+        ids, is_all = [entry.id for entry in requests], len(requests) < _PART
+        if not ids or (is_all and own_id and own_id not in ids):
+            return
+        ids += [*(entry.line for entry in latest), *(replacements.request_in(one).pusher.job_id for one in requests)]
+        changes = decide(latest, requests, {job.id: job for job in store.records(sorted(set(ids) - {""}))})
+        if not changes or (store.apply_changes(changes, epoch, durable=True).done[0] and is_all):
+            return
+
+
+def decide(latest: Sequence[KvEntry], entries: Sequence[KvEntry], jobs: Mapping[str, JobRecord]) -> list[Change]:
+    """Return the changes that leave a key to its newest job; none while it only waits for a run to end.
+
+    Args:
+        latest: The key's `latest` entry, if it has one.
+        entries: Some of its requests, at least one.
+        jobs: The jobs that those name, as far as they exist.
+    """
+    latest_id, requests = _LATEST + entries[0].line, list(map(replacements.request_in, entries))
+    unchanged = [Expect(DATA, latest_id, latest[0].version if latest else ABSENT)]
+    # A job that is younger than its request has only reused the id.
+    ids = {entry.id for entry in entries if entry.id in jobs and jobs[entry.id].pushed_ms <= entry.place}
+    ids |= jobs.keys() & {entry.line for entry in latest}
+    changes = [Change([Drop(REPLACING, entry.id) for entry in entries], unchanged)]
+    if not ids:
+        return changes
+    key, (*older, newest) = requests[0].key, sorted(ids, key=lambda job_id: jobs[job_id].ref)
+    spared = {one.root: one for _, one in requests if one.root in older and (run := jobs.get(one.job_id))
+              and (run.state, run.token) == (JobState.RUNNING, one.token)}
+    if all(entry.id in spared for entry in entries):
+        return []
+    changes.append(Change([Put(DATA, latest_id, b"", newest), put_replacement(newest, Replacement(key))], unchanged,
+                          owner=newest))
+    for job_id in older:
+        was_cancelled = jobs[job_id].state is JobState.CANCELLED
+        record = put_replacement(job_id, Replacement(key, "" if was_cancelled else newest))
+        if job_id in spared:
+            changes.append(Change([record, replacements.put_request(job_id, Request(key, spared[job_id]))], unchanged,
+                                  owner=job_id))
+        else:
+            changes.append(Change([record, put_saga(job_id, 0)], unchanged, owner=job_id, notify=[TOPIC],
+                                  moves=[Move(job_id, Event.CANCEL, stops=True)]))
+    return changes
+
+
+def live_holder(store: JobStore, key: str) -> str | None:
+    """Return the id of the job that a push with this key would cancel, if any."""
+    (latest,) = store.read_entries([ByIds(DATA, [_LATEST + replacements.digest_of_key(key)])]).entries
+    return next((job_id for job_id, state in states_of(store, [one.line for one in latest]).items() if state in LIVE),
+                None)
+
+
+def retry_all_failed(store: JobStore, queue: str | None, until_ms: int | None,
+                     on_progress: ProgressCallback | None) -> Retried:
+    """Do as `JobStore.retry_all_failed`, but keep the jobs that were replaced: stores don't know of that."""
+    found, failed, before = store.read_entries([ask_guard(replacements.IN_USE)]), list[str](), None
+    while found.entries[0] and (page := store.jobs(JobState.FAILED, queue, _PART, before)):
+        failed += [job.id for job in page if until_ms is None or (job.finished_ms or 0) <= until_ms]
+        before = page[-1].id
+    if not (replaced := replacements.successors_of(store, failed)):
+        return store.retry_all_failed(queue, until_ms=until_ms, told=on_progress)
+    jobs, kept = 0, len(replaced)
+    for part in in_parts([job_id for job_id in reversed(failed) if job_id not in replaced]):
+        done = store.retry_these(dict.fromkeys(part))
+        jobs, kept = jobs + done.jobs, kept + done.kept
+        if on_progress is not None:
+            on_progress(done.jobs)
+    return Retried(jobs, kept)
