@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import os
+import secrets
 import threading
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -18,7 +18,7 @@ from callboard.core.execution.result import LARGE_MAX_BYTES, encode_result
 from callboard.core.execution.run_entries import TOPIC
 from callboard.core.kv.compare_and_set import TRIES_MAX
 from callboard.core.kv.kinds import INBOX
-from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, KvEntry, Put
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, KvEntry, Put, Sweep
 from callboard.core.leader.wakeups import Seen, wake_up
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import HOLDS
@@ -41,7 +41,7 @@ _OTHER_KEY: Final = ("the message was not posted, as its job could not read it: 
 
 
 class _Sender(threading.local):
-    """The shard of a thread. It changes at a conflict, so concurrent senders soon have one each."""
+    """The shard of a thread. It changes when another sender uses it, so concurrent senders soon have one each."""
 
     shard = 0
 
@@ -57,8 +57,7 @@ def post(store: JobStore, to: str | NewJob, value: object, post_id: str | None) 
     for _ in range(TRIES_MAX):
         if reader := message.attempt():
             return reader
-        _sender.shard = os.urandom(1)[0] % SHARDS
-    raise Conflict(f"other senders came first {TRIES_MAX} times, and the message was not posted: try again")
+    raise Conflict(f"other writes came first {TRIES_MAX} times, and the message was not posted: try again")
 
 
 def _box_of_reader(job: NewJob) -> str:
@@ -72,7 +71,8 @@ def _box_of_reader(job: NewJob) -> str:
 
 
 def _joined(change: Change, more: Change) -> Change:
-    return more._replace(writes=[*change.writes, *more.writes], expects=[*change.expects, *more.expects])
+    return more._replace(writes=[*change.writes, *more.writes], expects=[*change.expects, *more.expects],
+                         notify=change.notify)
 
 
 class _Post:
@@ -81,7 +81,8 @@ class _Post:
     def __init__(self, store: JobStore, to: str | NewJob, data: bytes, post_id: str | None) -> None:
         self._store, self._to, self._data, self._post_id = store, to, data, post_id
         self._box = inboxes.box_in(to) if isinstance(to, str) else _box_of_reader(to)
-        self._nonce = os.urandom(12).hex()
+        self._nonce = secrets.token_hex(12)
+        self._counts: dict[str, int] | None = None  # at the last attempt
 
     def attempt(self) -> str:
         """Return the reader's id, or an empty string if another write came first."""
@@ -107,14 +108,22 @@ class _Post:
         if self._box != box:
             return ""
         self._check_room(inbox, reader)
-        change, waiter = inbox.post(message_id, self._data, _sender.shard)
+        change, waiter = inbox.post(message_id, self._data, self._shard(inbox), is_retry=self._counts is not None)
+        self._counts = inbox.counts
         for entry_id in request:
             origin = reader if inbox.is_of_key else head.first_message
             put = Put(REQUEST, entry_id, origin.encode(), place=found.now_ms + REQUEST_TTL_MS)
-            change = _joined(change, Change([*(Drop(REQUEST, one.id) for one in expired), put],
+            change = _joined(change, Change([*(Sweep(REQUEST, last=one.place) for one in expired[-1:]), put],
                                             [Expect(REQUEST, entry_id, earlier[0].version if earlier else ABSENT)]))
         seen = Seen(found.now_ms, {} if state is None else {head.reader: state}, ())
         return reader if self._write(_joined(change, more), waiter, seen) else ""
+
+    def _shard(self, inbox: Inbox) -> int:
+        """Return the thread's shard. If another post came first there, move to one that was idle meanwhile."""
+        if self._counts is not None:
+            idle = [n for n in range(SHARDS) if inbox.counts.get(own := f"{inbox.box} {n}") == self._counts.get(own)]
+            _sender.shard = _sender.shard if _sender.shard in idle else secrets.choice(idle or range(SHARDS))
+        return _sender.shard
 
     def _open(self, inbox: Inbox, job_id: str, state: JobState | None) -> Change:
         """Return the change that makes a job its inbox's reader, unless another one is live."""

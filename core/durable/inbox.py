@@ -153,6 +153,11 @@ class Inbox:
                     pass
         self.posted = sum(self.counts.values())
 
+    @property
+    def topic(self) -> str:
+        """The topic of its posts, which it shares with others so that their number is bounded."""
+        return f"inbox-{_digest(self.box)[:2]}"
+
     def unchanged(self, *ids: str) -> list[Expect]:
         """Return the conditions that these entries are as they were read."""
         return [Expect(INBOX, one, self.versions.get(one, ABSENT)) for one in ids]
@@ -172,18 +177,19 @@ class Inbox:
         return Change([head] if self.head else [head, put_job(self.box, successor)], self.unchanged(self.box),
                       owner=job_id)
 
-    def post(self, message_id: str, data: bytes, shard: int) -> tuple[Change, Waiter | None]:
+    def post(self, message_id: str, data: bytes, shard: int, *, is_retry: bool = False) -> tuple[Change, Waiter | None]:
         """Return the change that appends a message, and the job that it wakes."""
         number, own, waiter = self.posted + 1, f"{self.box} {shard}", self.waiter
         others = [] if own in self.versions else [self.box]
-        if waiter is not None and waiter.wake_at - SHARDS <= number < waiter.wake_at:
-            others = list(self.versions.keys() - {own})  # else posts in flight may reach the count unnoticed
-        woken = waiter if waiter is not None and (number >= waiter.wake_at or self.head is None) else None
+        missing = NUMBER_MAX if waiter is None else waiter.wake_at - number
+        woken = waiter if missing <= SHARDS * is_retry or self.head is None else None
+        if woken is None and missing <= SHARDS:  # else posts in flight may reach the count unnoticed
+            others = list(self.versions.keys() - {own})
         writes: list[Put | Drop] = [Put(MAIL, message_id, data, self.box, number), *map(self.put, others),
                                     self.put(own, [self.counts.get(own, 0) + 1, self.floor])]
         if woken is not None:
             writes += [woken.request(), Drop(INBOX, self.waiter_id)]
-        return Change(writes, self.unchanged(own, *others)), woken
+        return Change(writes, self.unchanged(own, *others), notify=[self.topic] * (waiter is None)), woken
 
     def continues(self, state: JobState | None) -> bool:
         """Return True if the reader, which has ended in this state, has asked for a successor."""

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 import threading
-from functools import lru_cache
+from contextlib import closing
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.durable.step_memory import store_of_jobs
@@ -17,10 +18,10 @@ from callboard.core.durable.restarts import job_like, job_of
 from callboard.core.execution import memory
 from callboard.core.execution.large_results import store_large
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_returned
-from callboard.core.execution.slot_wait import SlotWait
 from callboard.core.kv.kinds import INBOX, MAIL
 from callboard.core.kv.values import Change, Drop, InList, Put
 from callboard.core.lifecycle import LIVE
+from callboard.core.limits.wait_lists import tenant_and_keys
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -28,14 +29,16 @@ if TYPE_CHECKING:
     from callboard.backends.executors.durable.run_state import Call, RunState
     from callboard.backends.executors.durable.waits import Rank, Seen
     from callboard.core.kv.values import KvEntry
+    from callboard.core.records import JobRecord
 
 COUNT_MAX: Final = 1_000
 _READ_AHEAD: Final = 32
-
-
-@lru_cache(maxsize=1024)
-def _slot_wait(_name: str) -> SlotWait:
-    return SlotWait()
+_LIVELY_MS: Final = 1_000
+_SPARE_NS: Final = NS // 2
+_POLL_S: Final = 0.1
+_BATCH_POLL_S: Final = 0.02
+_listeners: Final = threading.Semaphore(8)
+"""The takes of a process that may wait in their slots. An async one needs a thread for that."""
 
 
 class RunInbox:
@@ -44,6 +47,8 @@ class RunInbox:
     Attributes:
         current: The last take that had no stored outcome.
         last_taken: The name of the last take that got its outcome in this run.
+        is_lively: True if that one got its messages within `_LIVELY_MS`.
+        is_caught_up: True if the last read had to wait for them, so that another would find nothing yet.
     """
 
     def __init__(self, state: RunState) -> None:
@@ -53,7 +58,22 @@ class RunInbox:
         self.messages: Sequence[KvEntry] = ()
         self.current: Take | None = None
         self.last_taken = ""
-        self.continues = False
+        self.continues = self.is_lively = self.is_caught_up = False
+        self._spare_until_ns = 0
+        self._record: JobRecord | None = None
+
+    def has_spare_slot(self) -> bool:
+        """Return True if no other job is likely to wait for this one's slot or limit keys."""
+        if boot_ns() >= self._spare_until_ns:
+            store = store_of_jobs()
+            job = self._record = self._record or job_of(store, self._job_id)
+            if tenant_and_keys(job.gate)[1] or any(one.ready or one.paused for one in store.counts([job.queue])):
+                return False
+            if any(pool.held >= pool.report.slots for view in store.sessions() if view.info.node == job.node
+                   for pool in view.pools if any(share.queue == job.queue for share in pool.report.queues)):
+                return False
+            self._spare_until_ns = boot_ns() + _SPARE_NS
+        return True
 
     def read(self, count: int) -> int:
         """Read the oldest messages, and return the store's time."""
@@ -61,7 +81,7 @@ class RunInbox:
             self._memory.write()
         box = self.stored.box  # its count first: one that is too low only wakes the job early
         found = store_of_jobs().read_entries([InList(INBOX, box), ask_messages(box, max(count, _READ_AHEAD))])
-        self.stored, self.messages = Inbox(box, found.entries[0]), found.entries[1]
+        self.stored, self.messages, self.is_caught_up = Inbox(box, found.entries[0]), found.entries[1], False
         return found.now_ms
 
     def _apply(self, *changes: Change, durable: bool = False) -> bool:
@@ -129,7 +149,7 @@ class Take(Checkpoint):
         if other is not None and other.name != self.name and other.name in self.state.names and not other.has_outcome:
             self.state.refuse(f"{self.name!r} takes from the inbox while {other.name!r} does, so the messages' order "
                               "would be lost: await or cancel one take before the next, or use take_many")
-        self.begins_unread = self._is_complete
+        self.begins_unread = self._is_complete or (self._inbox.is_caught_up and self._timeout is None)
 
     @property
     def _is_complete(self) -> bool:
@@ -160,17 +180,24 @@ class Take(Checkpoint):
         return None if self._ends_run else min(filter(None, (arrived, super().rank(seen))), default=None)
 
     def wait_in_slot(self) -> None:
-        """Poll for a moment: in a conversation, the next message comes sooner than a sleep and a replay take."""
-        stop, wait, begun_ns = node_signal(), _slot_wait(self.state.context.name), boot_ns()
-        if stop is None or not self._inbox.last_taken or self._ends_run or not wait.is_due():
+        """Listen for a moment: in a conversation, a sleep and a replay would take longer than the reply."""
+        stop, inbox = node_signal(), self._inbox
+        if stop is None or not inbox.is_lively or self._ends_run or not _listeners.acquire(blocking=False):
             return
-        while (pause_s := wait.pause_s((boot_ns() - begun_ns) / NS)) is not None and not stop.seen(pause_s):
-            waited_s = (boot_ns() - begun_ns) / NS
-            self._inbox.read(self._count)
-            if self._is_complete:
-                wait.succeeded(waited_s)
-                return
-        wait.failed()
+        until_ms, posted = min(self.begun.since_ms + _LIVELY_MS, self.begun.until_ms or math.inf), threading.Event()
+        try:
+            has_waited = False
+            with closing(store_of_jobs().listen(inbox.stored.topic, posted.set)):
+                while (left_ms := until_ms - inbox.read(self._count)) > 0 and not self._is_complete:
+                    is_batch = self._count - len(inbox.messages) > 1  # a read for each post would cost too much
+                    if self._is_cancelled or not inbox.has_spare_slot() or stop.seen(_BATCH_POLL_S * is_batch):
+                        return
+                    posted.wait(min(left_ms / 1000, _POLL_S))
+                    posted.clear()
+                    has_waited = True
+                inbox.is_caught_up = has_waited
+        finally:
+            _listeners.release()
 
     def awaited(self) -> list[Awaited]:
         """See `Wait`."""
@@ -197,6 +224,7 @@ class Take(Checkpoint):
                 self.memory.add(memory.MISSED + self.name, b"" if messages else b"+")
                 self.memory.add(self.name, data, *(Drop(MAIL, one.id) for one in messages), timed=True)
                 inbox.messages, self._taken = rest, messages
+            inbox.is_lively = bool(messages) and posted_ms(messages[-1]) - self.begun.since_ms < _LIVELY_MS
         super().take(seen)
 
     def cancel(self) -> None:

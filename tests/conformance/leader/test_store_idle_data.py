@@ -50,6 +50,11 @@ def wait():
     current_job().receive("go")
 
 
+@callboard.job(name="standing.reader", serial="inbox:{n}")
+def reader(n):
+    current_job().take_many(f"batch {n}", 2)
+
+
 @callboard.job(name="standing.parent")
 def parent():
     current_job().run("child", wait.bind())
@@ -93,6 +98,7 @@ def add_units(cluster: Cluster, numbers: range) -> None:
     for n in numbers:
         cluster.queue.push(entity.bind(), serial=f"account:{n}.", limit=f"user:{n}")
         cluster.queue.push(wait.bind(), serial=f"chat:{n}", id=f"chat-{n}")
+        cluster.queue.post(reader.bind(n), n)
         for one in (saga.bind(), parent.bind(), chain(work.bind()), chain(broken.bind(), work.bind())):
             cluster.queue.push(one)
     while cluster.rig.counts().ready:

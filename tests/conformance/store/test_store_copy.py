@@ -21,6 +21,7 @@ from storekit import BOOM, Rig, ids, job
 from storeplaces import PLACES, rigs
 from storetwins import Twins
 
+import callboard
 from callboard.actors.admission import AdmissionControl
 from callboard.backends.store.migration import copy_redis, copying, run, sql_parts
 from callboard.cli import copying as command
@@ -127,6 +128,23 @@ def test_target_answers_like_its_unchanged_source(kind, direction, empty, monkey
     assert contents(target) == before
     assert target.epoch.number > source.epoch.number
     assert later_replies(target, session) == later_replies(source, session)
+
+
+@callboard.job(name="copy.pair", serial="pair:{key}")
+def pair(key):
+    return callboard.current_job().take_many(key, 2)
+
+
+def test_inboxes_keep_their_messages_and_wake_their_jobs(empty, tmp_path):
+    engine = engine_with_files(empty("sqlite"), tmp_path)
+    job_ids = [engine.queue.post(to, 1, id="first") for to in (engine.queue.push(pair.bind("own")), pair.bind("key"))]
+    engine.work()
+    engine = engine_with_files(copy(engine.rig, empty("redis")), tmp_path)
+    for job_id in job_ids:
+        engine.queue.post(job_id, 1, id="first")
+        engine.queue.post(job_id, 2)
+    engine.work()
+    assert list(map(engine.result, job_ids)) == [[1, 2]] * 2
 
 
 def test_round_trip_restores_every_redis_key_and_index(empty):

@@ -14,11 +14,13 @@ from durablekit import as_job, open_lab
 import callboard
 from callboard import current_job, testing
 from callboard.backends.executors.durable import inbox_waits
+from callboard.backends.executors.durable.run_state import RunState
 from callboard.backends.store.encrypted import sealed
 from callboard.core.durable import inbox
 from callboard.core.errors import Conflict, PayloadTooLarge, UsageError
 from callboard.core.kv.kinds import MAIL
 from callboard.core.kv.values import Drop, InList
+from callboard.core.records import PoolReport, PoolView, QueueShare
 from callboard.core.storage.payload_keys import PayloadKeys
 from callboard.fakes.read_only_store import Left, unwritten
 from callboard.why import reason_of
@@ -230,6 +232,26 @@ def test_busy_job_ends_its_run_between_two_takes_when_its_node_stops(lab, monkey
     for value in "ab":
         lab.queue.post(lab.id, value)
     assert (lab.work() + lab.work(60), lab.finish()) == (["asleep", "completed"], ["a", "b"])
+
+
+@pytest.mark.parametrize(("function", "case"), [
+    (atwo, ""), *((two, one) for one in ("", "full", "ready", "limit", "slow"))])
+def test_job_in_a_conversation_waits_in_its_slot_unless_others_need_that(lab, monkeypatch, function, case):
+    def seen(_timeout_s):
+        if next(checks):  # the first is that of the take's start
+            lab.queue.post(lab.id, "b")
+
+    checks, pool = itertools.count(), PoolReport("p", (QueueShare("default"),), slots=2, capacity=2)
+    view = lab.queue.store.sessions()[0]._replace(pools=(PoolView(pool, 1 + (case == "full")),))
+    monkeypatch.setattr(lab.queue.store, "sessions", lambda: (view,))
+    monkeypatch.setattr(inbox_waits, "node_signal", lambda: SimpleNamespace(seen=seen))
+    monkeypatch.setattr(RunState, "left_s", lambda _: 20)
+    lab.start(function, **{"limit": "key"} if case == "limit" else {})
+    lab.clock.advance(2 * (case == "slow"))
+    lab.queue.post(lab.id, "a")
+    if case == "ready":
+        lab.queue.push(as_job(lambda: None).bind(), priority=-10)
+    assert lab.work() == ["asleep" if case else "completed"]
 
 
 def test_messages_and_readers_are_encrypted_and_need_the_key(lab):
