@@ -7,7 +7,17 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import DISPATCHER
 from callboard.core.durable.events import Call, call_in, put_call
-from callboard.core.durable.inbox import READER, Inbox, ask_job, ask_messages, box_in, put_job, reader_id, stored_job
+from callboard.core.durable.inbox import (
+    BY_QUEUE,
+    READER,
+    Inbox,
+    ask_job,
+    ask_messages,
+    box_in,
+    put_job,
+    reader_id,
+    stored_job,
+)
 from callboard.core.errors import CodecError, QueueFull
 from callboard.core.execution.run_entries import TOPIC
 from callboard.core.kv.kinds import INBOX
@@ -103,7 +113,8 @@ class InboxSweep:
         """Check a page. Return whether more follow, and whether it had such an inbox. Store errors propagate."""
         found = self._parts.store.read_entries([Scan(INBOX, _BATCH, self._cursor)])
         self._cursor = found.cursor
-        changed, logged = check_inboxes(self._parts.store, epoch, sorted({entry.line for entry in found.entries[0]}))
+        boxes = {one.id.removeprefix(BY_QUEUE) if one.id.startswith(BY_QUEUE) else one.line for one in found.entries[0]}
+        changed, logged = check_inboxes(self._parts.store, epoch, sorted(boxes))
         for event, fields in logged:
             self._parts.emit(DISPATCHER, event, **fields)
         return found.cursor is not None, changed > 0

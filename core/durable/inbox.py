@@ -1,6 +1,6 @@
 """The stored inbox of a job or a serial key. `docs/internals/inbox.md` has the rules.
 
-All its entries are in one list, the `box`: the job's id, or a digest of the key, which its readers' ids contain.
+Its entries are in one list, the `box`: the job's id, or a digest of the key, which its readers' ids contain.
 """
 
 from __future__ import annotations
@@ -36,6 +36,8 @@ READER: Final = "inbox."
 """The id prefix of a key's readers."""
 _READER_ID: Final = re.compile(r"inbox\.([0-9a-f]{24})\.[0-9a-f]{16}")
 _OF_KEY: Final = "~"  # no job's id begins with it
+BY_QUEUE: Final = "~ "
+"""The prefix of a queue's list of the keys' inboxes, and of the boxes in it."""
 _JOB_POSITION: Final = NUMBER_MAX >> 1
 _JOB_MAX_BYTES: Final = 2 * FRAME_MAX_BYTES
 _DELAY_MAX_S: Final = 3_600
@@ -45,7 +47,7 @@ class Head(NamedTuple):
     """The reader of an inbox.
 
     Attributes:
-        key_spec: That of a key's reader, for a purge or an erasure.
+        key_spec: That of a key's reader, which has its tenant.
         first_message: The oldest message when a key's reader was pushed. For a job's inbox, a value that no earlier
             job with its id had.
         idle: The number of readers in a row that have ended without taking or continuing.
@@ -166,6 +168,11 @@ class Inbox:
         """Return the write of an entry. Without fields it only gets a new version, so that posts in flight retry."""
         return Put(INBOX, entry_id, None if fields is None else encode(list(fields)), self.box)
 
+    def _put_head(self, head: Head) -> list[Put | Drop]:
+        listed = Put(INBOX, BY_QUEUE + self.box, head.key_spec, BY_QUEUE + about_of(head.key_spec).queue,
+                     int(_digest(self.box)[:12], 16))
+        return [self.put(self.box, head), *[listed] * self.is_of_key]
+
     def lock(self) -> Change:
         """Return a change that locks the head and all shards in the senders' order, and holds if there are none."""
         return Change(expects=[Expect(INBOX, one, ABSENT)
@@ -173,8 +180,8 @@ class Inbox:
 
     def open(self, job_id: str, successor: NewJob | None, nonce: str) -> Change:
         """Return the change that makes an existing job the reader. `successor` is its copy, if it reads for a key."""
-        head = self.put(self.box, Head(job_id, (successor.gate or b"") if successor else b"", nonce))
-        return Change([head] if self.head else [head, put_job(self.box, successor)], self.unchanged(self.box),
+        head = self._put_head(Head(job_id, (successor.gate or b"") if successor else b"", nonce))
+        return Change(head if self.head else [*head, put_job(self.box, successor)], self.unchanged(self.box),
                       owner=job_id)
 
     def post(self, message_id: str, data: bytes, shard: int, *, is_retry: bool = False) -> tuple[Change, Waiter | None]:
@@ -201,7 +208,7 @@ class Inbox:
         idle = last.idle + 1 if last.first_message == first_message and not self.continues(state) else 0
         if idle > 0:
             job = replace(job, delay_s=max(job.delay_s, min(2.0 ** min(idle - 1, 20), _DELAY_MAX_S)))
-        writes: list[Put | Drop] = [self.put(self.box, Head(job.id, job.gate or b"", first_message, idle))]
+        writes = self._put_head(Head(job.id, job.gate or b"", first_message, idle))
         if self.waiter is not None and self.waiter.job_id == last.reader:
             writes.append(Drop(INBOX, self.waiter_id))
         return Change(writes, self.unchanged(self.box), jobs=[job])
@@ -210,7 +217,8 @@ class Inbox:
         """Return the change that deletes the inbox, unless a message has come. A retried reader opens it again."""
         waiter, reader = self.waiter, self.head and self.head.reader
         wake = [waiter.request()] if waiter is not None and waiter.job_id != reader else []
-        return Change([Sweep(INBOX, self.box), Sweep(MAIL, self.box), *wake], self.unchanged(self.box, *self.versions))
+        return Change([Sweep(INBOX, self.box), Sweep(MAIL, self.box), Drop(INBOX, BY_QUEUE + self.box), *wake],
+                      self.unchanged(self.box, *self.versions))
 
 
 def key_inboxes(store: KvStore) -> Iterator[tuple[str, Head]]:
@@ -227,14 +235,17 @@ def clear(store: KvStore, box: str) -> bool:
 
 def delete(store: KvStore, box: str) -> None:
     """Delete an inbox whose reader is being erased."""
-    store.apply_changes([Inbox(box).lock(), Change([Sweep(INBOX, box), Sweep(MAIL, box)])])
+    store.apply_changes([Inbox(box).lock(), Change(Inbox(box).close().writes)])
 
 
 def purge(store: KvStore, queue: str, tenant: str | None) -> None:
     """Delete the messages for the readers in a queue, or for a tenant's. Otherwise they would start new readers."""
-    for box, head in key_inboxes(store):
-        if about_of(head.key_spec).queue == queue and (tenant is None or is_of_tenant(head.key_spec, tenant)):
-            clear(store, box)
+    first = 0
+    while page := store.read_entries([InList(INBOX, BY_QUEUE + queue, IDS_MAX, first)]).entries[0]:
+        first = page[-1].place + 1
+        if sweeps := [Sweep(MAIL, one.id.removeprefix(BY_QUEUE), _JOB_POSITION - 1) for one in page
+                      if tenant is None or is_of_tenant(one.data, tenant)]:
+            store.apply_changes([Change(sweeps)])
 
 
 def ask_job(box: str) -> ByIds:

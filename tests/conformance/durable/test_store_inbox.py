@@ -130,7 +130,8 @@ def test_post_while_the_reader_ends_gets_a_reader(engine, rig, monkeypatch, over
         assert engine.queue.post(batch.bind("a", 1), 2) != reader
     else:
         box = inbox.box_in(reader)
-        change, _ = inbox.Inbox(box, entries(rig.store)[INBOX]).post(f"{box} 1 x", posts.encode_result(2), 0)
+        stored = [entry for entry in entries(rig.store)[INBOX] if entry.line == box]
+        change, _ = inbox.Inbox(box, stored).post(f"{box} 1 x", posts.encode_result(2), 0)
         engine.finish(outcome)
         before_write(monkeypatch, rig.store, lambda: rig.store.apply_changes([change]))
     engine.work()
