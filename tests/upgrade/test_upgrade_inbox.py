@@ -12,12 +12,12 @@ from side_cluster import DEADLINE_S, NEW, OLD, Cluster
 import callboard
 from callboard.pushes import posts
 
-READER = '''
+READER = """
 
 @callboard.job(name="side.pair", serial="pair", queue="new")
 def pair():
     return callboard.current_job().take_many("pair", 2)
-'''
+"""
 
 
 @callboard.job(name="side.pair", serial="pair", queue="new")

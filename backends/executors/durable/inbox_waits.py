@@ -184,9 +184,9 @@ class Take(Checkpoint):
         stop, inbox = node_signal(), self._inbox
         if stop is None or not inbox.is_lively or self._ends_run or not _listeners.acquire(blocking=False):
             return
-        until_ms, posted = min(self.begun.since_ms + _LIVELY_MS, self.begun.until_ms or math.inf), threading.Event()
         try:
-            has_waited = False
+            wait_ms, posted, has_waited = min(_LIVELY_MS, 1000 * self.state.left_s() / 4), threading.Event(), False
+            until_ms = min(self.begun.since_ms + wait_ms, self.begun.until_ms or math.inf)
             with closing(store_of_jobs().listen(inbox.stored.topic, posted.set)):
                 while (left_ms := until_ms - inbox.read(self._count)) > 0 and not self._is_complete:
                     is_batch = self._count - len(inbox.messages) > 1  # a read for each post would cost too much
