@@ -32,6 +32,7 @@ from callboard.core.workflows.progress import plan_of
 from callboard.reads.backlogs import backlogs_s
 from callboard.reads.family import parent_id, remedy_of, with_progress
 from callboard.reads.histories import read_steps
+from callboard.reads.inboxes import read_inbox
 from callboard.reads.sleepers import sleeper_of, sleepers_in
 
 if TYPE_CHECKING:
@@ -61,6 +62,8 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
                          steps_asleep=tuple(steps_asleep), parent=parent_id(store, row.id) or "",
                          follows=_key_ahead_of(store, row), remedy=remedy_of(store, failed_flow or row), hints=hints)
     reason = _with_ending(store, row, why(row, around))
+    if messages := read_inbox(store, row).summary:
+        reason = reason._replace(sentence=f"{reason.sentence}; {messages}")
     if row.state in LIVE and row.state is not JobState.WAITING and (holder := _turn_before(store, row)):  # a follower
         return reason._replace(code="serial", sentence=describe_turn(serial_key(row.gate) or "", holder))
     if reason.code == "no_leader" and around.sessions:

@@ -41,7 +41,7 @@ async def atwo():
 
 
 def why(lab, job_id):
-    return reason_of(callboard.Client(), lab.queue.store.job(job_id)).sentence + lab.queue.inbox(job_id).summary
+    return reason_of(callboard.Client(), lab.queue.store.job(job_id)).sentence
 
 
 def test_timeout_is_stored_and_closes_nothing(lab):
