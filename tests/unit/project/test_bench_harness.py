@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import itertools
 import os
+import shutil
 import signal
 import socket
 import subprocess
 import sys
 import time
+from collections import Counter
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -21,6 +24,7 @@ import answers
 import contenders
 import goals
 import loadreport
+import loadtrial
 import measure
 import network
 import places
@@ -260,6 +264,22 @@ def test_the_bare_limits_of_keys_and_tenants_are_measured(limit):
         once.run()
     assert all(once.values[f"real {name}"] > 0 for name in ("plain", "keys", "tenants"))
     assert "real own key" not in once.values
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_all_production_loads_are_measured(monkeypatch):
+    if not shutil.which("ss"):  # only the count of round trips needs it
+        ticks = itertools.count()
+        monkeypatch.setattr(loadtrial, "requests_to", lambda _port: Counter(client=next(ticks)))
+    values = {}
+    with places.Places() as empty:
+        for name in ("remote-redis", "fleet-redis"):
+            once = loadtrial.LoadTrial(contenders.BY_NAME[name], empty, trial.Size(0.1, 20, 1, 1, 1.0), 0.0)
+            once.run()
+            values |= once.values
+    assert LOADS - values.keys() == set()
+    assert values["arrival plain trips"] >= 1
 
 
 def test_goal_metrics_are_measured_in_each_repetition():
