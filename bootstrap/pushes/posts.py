@@ -12,7 +12,7 @@ from callboard.core.codec import SEALED
 from callboard.core.durable import inbox as inboxes
 from callboard.core.durable.events import event_id
 from callboard.core.durable.inbox import SHARDS, Head, Inbox, ask_job, ask_messages, put_job
-from callboard.core.durable.restarts import job_like
+from callboard.core.durable.restarts import job_like, job_of
 from callboard.core.errors import Conflict, InvalidArgument, NotFound, QueueFull, UsageError
 from callboard.core.execution.result import LARGE_MAX_BYTES, encode_result
 from callboard.core.execution.run_entries import TOPIC
@@ -26,7 +26,6 @@ from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.scheduling.debounce import REQUEST, REQUEST_TTL_MS, WAIT_LIST, find_job
 from callboard.core.storage import tags
 from callboard.core.storage.ids import FLOW_NAME
-from callboard.reads.results import unknown
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -132,8 +131,7 @@ class _Post:
         return Change() if state in LIVE else inbox.open(job_id, None if box == job_id else job_like(job), self._nonce)
 
     def _addressee(self, job_id: str) -> JobRecord:
-        if (job := find_job(self._store, job_id)) is None:
-            raise unknown(job_id)
+        job = find_job(self._store, job_id) or job_of(self._store, job_id)  # the latter raises NotFound
         if job.name == FLOW_NAME:
             raise InvalidArgument(f"{job_id} is a workflow, which has no inbox: post to one of its jobs", job_id)
         if job.state not in LIVE or job.line == WAIT_LIST:
