@@ -23,7 +23,7 @@ from callboard.why import reason_of
 # ruff: noqa: F811 - fixtures are imported
 
 
-@callboard.job(name="http.costs_ask", limit={"calls": 1, "tokens:{model}": "{tokens}"})
+@callboard.job(name="costs.ask", limit={"calls": 1, "tokens:{model}": "{tokens}"})
 def ask(tokens: int = 40, model: str = "m") -> int:  # noqa: ARG001 - for the key
     return tokens
 
@@ -64,14 +64,14 @@ def test_fork_cron_entry_and_push_by_name_keep_the_costs(queue):
     with callboard.Scheduler(queue) as scheduler:
         scheduler.add(ask.bind(), "* * * * *", name="costs")
         (entry,) = (row for row in queue.store.schedules() if row.name == "costs")
-    (spec,) = decode_message(encode_message(KnownJobs((registry.spec("http.costs_ask"),)))).specs
+    (spec,) = decode_message(encode_message(KnownJobs((registry.spec("costs.ask"),)))).specs
     for job in (queue.store.job(queue.fork(job_id)), entry.job, job_of_spec(spec, {}, {})):
         assert about_of(job.gate).costs == (("tokens:m", 40),)
 
 
 def test_api_takes_the_cost_from_the_arguments_and_refuses_a_bad_one(queue, http):
-    good, bad = (http.post("/v1/jobs", json={"job": "http.costs_ask", "args": {"tokens": tokens}}, headers=bearer())
-                 for tokens in (9, -9))
+    good, bad = (http.post("/v1/jobs", json={"job": "costs.ask", "args": {"tokens": tokens}},
+                           headers=bearer(push=["costs.*"])) for tokens in (9, -9))
     assert (good.is_success, bad.is_client_error, costs_in(queue)) == (True, True, [{"tokens:m": 9}])
 
 
@@ -107,7 +107,7 @@ def test_pages_show_costs(monkeypatch):
     for url in without_nodes(monkeypatch):
         board = Board(url, name="ada")
         board.client.limit_key("gpu", rate=30_000_000, per=60)
-        job_id = board.client.push_named("http.costs_ask", {}, limit={"gpu": 3_000})
+        job_id = board.client.push_named("costs.ask", {}, limit={"gpu": 3_000})
         assert "3,000 under gpu" in board.page("job", id=job_id)
         assert "admitted jobs cost 0; the limit is 30,000,000 in 60 s" in board.page("work")
 
