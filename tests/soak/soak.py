@@ -154,6 +154,7 @@ def soak(url, folder, options):
     with callboard.Client(url) as client:
         client.set_retention(completed=RETENTION_S, failed=RETENTION_S, ids=RETENTION_S)
         client.limit_key("rate:*", rate=5, per=2)
+        client.limit_key("tokens", rate=100, per=2)
         if options.store == "postgresql":
             query(url, "CREATE TABLE invoices (number integer)")
         shop = Shop(client)
@@ -161,7 +162,7 @@ def soak(url, folder, options):
             with load(shop.mix(options.store), options) as errors:
                 samples = sample_and_restart(nodes, url, options.minutes)
             with suppress(AssertionError):  # the ledger's check names what is missing
-                eventually(lambda: shop.expected <= set(ledger.read_text().splitlines()), 60, "the last refunds")
+                eventually(lambda: shop.expected <= set(ledger.read_text().splitlines()), 60, "the last effects")
     lines = ledger.read_text().splitlines()
     show(f"{len(lines)} effects, {len(lines) - len(set(lines))} of them repeated, after {nodes.kills} kills")
     errors += ledger_errors(lines, shop.expected, nodes.kills * SLOTS)

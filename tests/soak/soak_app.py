@@ -86,6 +86,27 @@ def checkout(order: int):
     return cents
 
 
+@job
+def cart():
+    current, items = current_job(), []
+    while (item := current.take(f"item {len(items)}")) != "checkout":
+        items.append(item)
+        current.publish(f"added {item}", len(items))
+    return items
+
+
+@job(serial="plan:{user}")
+def subscription(user: int):
+    current = current_job()
+    plan, month = current.take("change"), current.state.get("month", 0)
+    current.step("bill", book, f"bill {user} {month} {plan}")
+    if plan == "stop":
+        current.state.clear()
+    else:
+        current.state["month"] = month + 1
+        current.continue_as_new()
+
+
 def connect():
     import psycopg  # noqa: PLC0415 - only the soak on PostgreSQL needs it
 

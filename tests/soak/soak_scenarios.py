@@ -16,7 +16,8 @@ def push_options(number):
     return random.Random(number).choice([
         {}, {"limit": f"shop:{number}"}, {"limit": f"rate:{number}"}, {"tenant": f"customer-{number}"},
         {"serial": f"cart:{number}"}, {"tags": ["shop", f"order:{number}"]}, {"unique": f"once:{number}"},
-        {"unique": Unique(f"daily:{number}", period=10)}, {"delay": 1}])
+        {"unique": Unique(f"daily:{number}", period=10)}, {"delay": 1},
+        {"limit": {f"rate:{number}": 3, "tokens": 1 + number % 100}}])
 
 
 class Shop:
@@ -31,6 +32,7 @@ class Shop:
         """Return the scenarios; a common one stands several times."""
         return [*[self.single] * 8, *[self.saga] * 3, self.batch, self.debounce, self.retry, self.large_step,
                 self.async_waits, self.stream, self.entity, self.workflows, self.fork, self.erase,
+                self.updates, self.continue_as_new, self.replace, self.costs,
                 *([self.transaction] if store == "postgresql" else [])]
 
     def returns(self, job_id, expected):
@@ -86,6 +88,32 @@ class Shop:
     def fork(self, number):
         self.returns(job_id := self.queue.push(app.quote.bind(number)), 3 * number)
         self.returns(self.queue.fork(job_id, "coupon"), 3 * number)
+
+    def updates(self, number):
+        job_id = self.queue.push(app.cart.bind(), **push_options(number))
+        for count, item in enumerate(("tea", "milk"), 1):
+            self.queue.post(job_id, item)
+            assert self.queue.query(job_id, f"added {item}", timeout=WAIT_S) == count
+        self.queue.post(job_id, "checkout", id="checkout")
+        self.returns(job_id, ["tea", "milk"])
+
+    def continue_as_new(self, number):
+        for month, plan in enumerate(("silver", "gold", "stop")):
+            self.expected.add(f"bill {number} {month} {plan}")
+            reader = self.queue.post(app.subscription.bind(number), plan)
+            if month == 0:  # so the second reader starts without a message
+                self.returns(reader, None)
+
+    def replace(self, number):
+        unique = Unique(f"basket:{number}", replace=True)
+        self.queue.post(older := self.queue.push(app.cart.bind(), unique=unique), "tea")
+        self.queue.query(older, "added tea", timeout=WAIT_S)
+        self.returns(self.queue.push(app.price.bind(number), unique=unique), 3 * number)
+        self.ends(older, "cancelled")
+
+    def costs(self, _number):
+        ids = [self.queue.push(app.price.bind(tokens), limit={"tokens": tokens}) for tokens in (70, 50, 20)]
+        assert self.queue.results(ids, timeout=WAIT_S) == [210, 150, 60]
 
     def erase(self, number):
         key, tenant = f"wallet:{number}", f"customer-{number}"
