@@ -21,7 +21,7 @@ from callboard.core.limits.wait_lists import about_of, key_of_list, serial_key, 
 from callboard.core.limits.wait_reason import WaitingJob, describe_turn
 from callboard.core.monitoring.family import ChildView, describe_progress
 from callboard.core.monitoring.sleepers import NAMED_MAX, Sleeper
-from callboard.core.monitoring.waits import read_keys
+from callboard.core.monitoring.waits import key_waits, read_keys
 from callboard.core.monitoring.why import WaitContext, why
 from callboard.core.records import JobState, UnroutableJobs
 from callboard.core.scheduling.opening_hours import openings
@@ -120,11 +120,14 @@ def _waiting_job(store: JobStore, row: JobRecord) -> WaitingJob | None:
     first = store.first_waiters(row.line, BATCH)
     ahead = next((at for at, one in enumerate(first) if one.id == row.id), len(first))
     own = about_of(first[ahead].about).keys if ahead < len(first) else ()
-    keys = read_keys(store, filter(None, (key_of_list(row.line), *own)))
+    key = key_of_list(row.line) or ""
+    keys = read_keys(store, filter(None, (key, *own)))
+    others = [about_of(head[0].gate or b"").cost(key) for wait_list, head in key_waits(store, key).heads.items()
+              if head and wait_list != row.line and key_of_list(wait_list) == key] if key else []
     return WaitingJob(row.line, row.place, list(keys.rows.values()), ahead, own,
                       _turn_before(store, row) if serial_of_list(row.line) else "",
-                      *(about_of(spec or b"").cost(key_of_list(row.line) or "")
-                        for spec in (row.gate, first[0].about if first else row.gate)))
+                      about_of(row.gate or b"").cost(key), about_of(first[0].about if first else b"").cost(key),
+                      max(others, default=1))
 
 
 def _last_step_down(client: Client) -> str:

@@ -65,6 +65,7 @@ class WaitingJob(NamedTuple):
         own: The job's keys, if known.
         turn: The job that has the turn of its serial key, or empty.
         cost: Its cost under the key of its wait list. `first_cost` is that of the list's first job.
+        others_cost: The highest cost seen among other tenants' first jobs. Tenants' tokens must not learn it.
     """
 
     wait_list: str
@@ -75,6 +76,7 @@ class WaitingJob(NamedTuple):
     turn: str = ""
     cost: int = 1
     first_cost: int = 1
+    others_cost: int = 1
 
 
 def describe_limit(limit: KeyLimit | None) -> str:
@@ -141,7 +143,7 @@ def _explain_key(key: str, where: WaitingJob, now_ms: int, *, hints: bool) -> st
     hint = f"; `callboard limit --key {shlex.quote(key)} --running N` changes that" * hints
     if 0 in {limit.running, limit.rate}:
         return f"key {key} lets no job start, because its limit is 0{hint}"
-    if max(where.cost, where.first_cost) > 1:
+    if max(where.cost, where.first_cost, where.others_cost) > 1:
         return _explain_cost(key, where, limit, spent, now_ms)
     if limit.rate is not None and spent.room(limit, now_ms) == 0:
         return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s; the next one begins in "
@@ -163,4 +165,6 @@ def _explain_cost(key: str, where: WaitingJob, limit: KeyLimit, spent: RateWindo
     if limit.rate is not None and (spent.room(limit, now_ms) or 0) < needed(cost, limit.rate):
         fits_ms = spent.next_ms(now_ms, limit.rate - needed(cost, limit.rate))
         text += f"; the rate allows that in {span(max(0, fits_ms - now_ms))}"
+    elif where.others_cost > cost:
+        text += "; tenants take turns, and a costlier job keeps its turn until it fits"
     return text

@@ -43,6 +43,7 @@ def costs_in(queue) -> list[dict[str, int]]:
 
 
 @pytest.mark.parametrize(("push", "expected"), [
+    (lambda queue: queue.push(ask.bind(), unique=callboard.Unique("u", replace=True)), [{"tokens:m": 40}]),
     (lambda queue: queue.push(ask.bind()), [{"tokens:m": 40}]),
     (lambda queue: queue.push(ask.bind(), serial="s", tenant="t"), [{"tokens:m": 40}]),
     (lambda queue: queue.push(ask.bind(), limit="tokens:m"), [{}]),
@@ -101,6 +102,21 @@ def test_rate_counts_costs_and_why_says_when_the_next_fits():
     clock.advance(61)
     testing.drain(queue)
     assert queue.results(ids, timeout=0) == [60, 60, 1]
+
+
+def test_cheap_job_is_told_of_another_tenants_costly_one_and_starts_after_its_cancel():
+    queue = testing.memory_queue(testing.FakeClock(), cron=False)
+    store, ids = queue.store, []
+    store.set_key("tokens:*", KeyLimit(None, 100, 60.0))
+    for tokens, tenant in ((50, "a"), (77, "a"), (1, "b")):
+        ids.append(queue.push(ask.bind(tokens), tenant=tenant))
+        testing.drain(queue)
+    reason = reason_of(SimpleNamespace(store=store, living=store.sessions, trouble=str), store.job(ids[2]))
+    assert "a costlier job keeps its turn" in reason.sentence
+    assert "77" not in reason.sentence
+    queue.cancel(ids[1])
+    testing.drain(queue)
+    assert queue.result(ids[2], timeout=0) == 1
 
 
 def test_pages_show_costs(monkeypatch):
