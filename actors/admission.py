@@ -11,12 +11,20 @@ from typing import TYPE_CHECKING, Final
 from callboard.actors.kept_turns import KeptTurns
 from callboard.actors.key_loader import KeyLoader
 from callboard.actors.waiter_counts import WaiterCounter
+from callboard.core.leader.dispatch import RoundWrite
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.admission import Admission
 from callboard.core.limits.serial import KEPT
-from callboard.core.limits.stored_admission import STARTED, begun_among, heads_of, holders_now
+from callboard.core.limits.stored_admission import (
+    STARTED,
+    admission_changes,
+    admission_receipt,
+    begun_among,
+    heads_of,
+    holders_now,
+)
 from callboard.core.limits.stored_stops import tidy_stops
-from callboard.core.limits.wait_lists import serial_of_list, unpack_joined
+from callboard.core.limits.wait_lists import about_of, serial_of_list, unpack_joined
 from callboard.core.records import ADMITTED, GONE, AdmissionStep, JobState, LimitedRow
 from callboard.core.scheduling.opening_hours import closed_of, openings
 from callboard.core.storage.change_feed import LIMITED
@@ -26,6 +34,7 @@ from callboard.core.storage.wait_lists import ADMIT_LATER
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
+    from callboard.core.leader.dispatch import Assign
     from callboard.core.ports import JobStore
     from callboard.core.records import AdmissionReceipt, Epoch, JobChange, Plan, Survey
 
@@ -48,8 +57,9 @@ GATHER_MAX_S: Final = 0.02
 class AdmissionControl:
     """The driver of admission rounds. Used only by the leader's own thread."""
 
-    def __init__(self, store: JobStore, *, prefetches: bool = True) -> None:
-        """Start with no state loaded. `prefetches` is passed to `Admission`."""
+    def __init__(self, store: JobStore, *, prefetches: bool = True, assign: Assign | None = None) -> None:
+        """Start with no state. `prefetches` is passed to `Admission`. Without `assign`, admitted jobs stay ready."""
+        self._assign = assign
         self._store = store
         self._prefetches = prefetches
         self._admission: Admission | None = None
@@ -65,7 +75,6 @@ class AdmissionControl:
         self._slots_ms = self._checked_ms = -math.inf
         self.next_s: float | None = None
         """Seconds until a round is due even without changes, or None."""
-        self._has_admitted = False
         self._counter = WaiterCounter(store)
         self.kept_turns = KeptTurns(store, self._keys)
 
@@ -88,11 +97,6 @@ class AdmissionControl:
         return (admission is None or not admission.empty or admission.capacity.stops.any_over(now_ms)
                 or self._counter.is_due(now_ms) or self._keys.is_due(admission, now_ms))
 
-    def has_admitted(self) -> bool:
-        """Return whether jobs were admitted since the last call. Their keys are idle until they are assigned."""
-        admitted, self._has_admitted = self._has_admitted, False
-        return admitted
-
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """See `Admission.plan`."""
         return decide(survey) if self._admission is None else self._admission.plan(survey, decide)
@@ -104,11 +108,11 @@ class AdmissionControl:
         `more` means that further changes wait.
 
         Returns:
-            The number of jobs that became ready, and whether another round should follow at once.
+            The number of jobs that became ready without `assign`, and whether another round should follow at once.
         """
         if self._unanswered is not None:
-            self._answered(self._unanswered)
-            return 0, True
+            # The first request may have made jobs ready, and no notification announces those.
+            return max(self._answered(self._unanswered).ready, int(self._assign is not None)), True
         rows, now_ms = self._rows_of(feed, read_ms)
         self._counter.drop_erased(feed)
         ordered = [one for one in feed if one.job_id == LIMITED and one.state is JobState.RUNNING]
@@ -203,16 +207,28 @@ class AdmissionControl:
         spent, ready = admission.capacity.spent(), 0
         if feed or steps or spent:
             self._keys.wrote_windows(len(spent))
-            receipt = self._answered(partial(
-                self._store.apply_admission, epoch, admission.version, [one.n for one in feed], steps, spent))
+            receipt = self._write(admission, epoch, [one.n for one in feed], steps, spent)
             ready = receipt.ready
-            self._has_admitted |= ready > 0
             self._counter.count(steps, receipt.moved)
             if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
                 return ready
             admission.version = receipt.version
         self._admission = admission
         return ready
+
+    def _write(self, admission: Admission, epoch: Epoch, acks: Sequence[int], steps: Sequence[AdmissionStep],
+               spent: Mapping[str, bytes]) -> AdmissionReceipt:
+        """Store the steps, and assign the admitted jobs with them. A repetition assigns nothing: its plan is stale."""
+        unassigned = partial(self._store.apply_admission, epoch, admission.version, acks, steps, spent)
+        queues = Counter(about_of(step.row.about).queue for step in steps if step.line == ADMITTED != step.row.line)
+        if self._assign is None or not queues:
+            return self._answered(unassigned)
+        self._unanswered = unassigned
+        written = self._assign(epoch, RoundWrite(
+            admission_changes(admission.version, acks, steps, spent), queues, admission.plan,
+            needs_survey=queues.total() > 1 or bool(admission.serial.waiting or admission.prefetch.keys)))
+        self._unanswered = None
+        return admission_receipt(steps, written)._replace(ready=0)
 
     def _answered(self, operation: Callable[[], AdmissionReceipt]) -> AdmissionReceipt:
         """Run an operation, and keep it to be resent unchanged until the store answers.

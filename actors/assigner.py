@@ -44,7 +44,7 @@ class Assigner:
             receipt = self._parts.store.assign(epoch, plan, None if started_s < self._heavy_until_s else take_for)
             if body_bytes(receipt.taken.ranges) >= TAKE_MAX_BYTES:
                 self._heavy_until_s = started_s + HEAVY_S
-            if not receipt.assigned:
+            if not receipt.assigned and not plan.changes:
                 self.dispatch_rules = plan.dispatch_rules
             return receipt
         finally:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.assigner import Assigner
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
     from callboard.actors.failure_detector import FailureDetector
     from callboard.actors.leadership import LeaderHealth
     from callboard.actors.workflows import Flows
+    from callboard.core.kv.values import WriteResult
+    from callboard.core.leader.dispatch import RoundWrite
     from callboard.core.ports import JobStore
     from callboard.core.scheduling.opening_hours import Opening
 
@@ -242,6 +245,25 @@ class Rounds(Component):
         self._health.back()
         self._health.report_progress()
 
+    def write_and_assign(self, epoch: Epoch, write: RoundWrite, *, may_assign: bool) -> WriteResult:
+        """Store changes and assign the jobs that they make ready, in one operation. Another round gets any others."""
+        then = NextAction.ROUND  # also without an answer, since no notification announces these jobs
+        try:
+            seen = None if write.needs_survey else self.state.presumed()
+            seen = self._note(self._survey(epoch)) if seen is None else seen
+            plan = Plan()
+            if may_assign and self._trusted() and self.now() < self.hours.until_s:
+                expected = seen._replace(ready=Counter(seen.ready) + Counter(write.ready))
+                plan = write.route(without_closed(expected, self.hours.closed), self._plan)
+            receipt = self.assigner.assign(epoch, plan._replace(changes=write.changes), self.delivery.session)
+            then = self.state.after_changes(given=self.delivery.deliver(receipt),
+                                            ready=sum(seen.ready.values()) + receipt.written.ready)
+            return receipt.written
+        finally:
+            if then is NextAction.ROUND:
+                self.state = self.state.begun()
+                self.tell(DISPATCHER, Round())
+
     def _survey(self, epoch: Epoch) -> Survey:
         """Read the sessions, and the ready counts of the open queues."""
         survey = self.session_cache.read(epoch, self.assigner.most, counters=self._detector.doubts)
@@ -264,14 +286,18 @@ class Rounds(Component):
         self.due_at_s = max(now_s + next_s, self.now() + 0.001)  # the store's answer may have taken longer than that
         self._poll_again()
 
-    def _assign(self, epoch: Epoch, survey: Survey) -> None:
+    def _note(self, survey: Survey) -> Survey:
+        """Record a survey, and return it with only the sessions that may receive jobs."""
         seen = self._detector.trusted(survey)
-        most = self.assigner.most
-        plan = self._flows.plan(seen, self._plan)
         single_node = all(view.session == self.delivery.session for view in survey.sessions)
         if self.state.single_node and not single_node:
             self.later(0.0, CheckSessionsDue())  # there is now another node to watch
         self.state = self.state.surveyed(seen, single_node=single_node)
+        return seen
+
+    def _assign(self, epoch: Epoch, survey: Survey) -> None:
+        most = self.assigner.most
+        plan = self._flows.plan(self._note(survey), self._plan)
         ready = sum(survey.ready.values())
         if plan.empty:
             if self.state.after_no_plan(ready) is NextAction.WAIT:

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
     from callboard.actors.base import Parts
     from callboard.core.kv.values import KvEntry
+    from callboard.core.leader.dispatch import Assign
     from callboard.core.ports import FlowStore, JobStore
     from callboard.core.records import Epoch, FlowChanges, FlowMove, Plan, Survey
 
@@ -257,11 +258,11 @@ def settle(store: FlowStore, epoch: Epoch, limit: int, admission: AdmissionContr
 class Flows:
     """The driver of workflow and admission rounds. Used only by its Dispatcher's thread."""
 
-    def __init__(self, parts: Parts) -> None:
+    def __init__(self, parts: Parts, assign: Assign) -> None:
         """Start with no state loaded."""
         self._parts = parts
         self._again: frozenset[str] = frozenset()
-        self._admission = AdmissionControl(parts.store)
+        self._admission = AdmissionControl(parts.store, assign=assign)
         self._checks = RoutineChecks(parts.clock.boot_s)
         self._gathers_until_s = 0.0
         self._ready = 0
@@ -269,10 +270,6 @@ class Flows:
     def begin(self) -> None:
         """Reset for a new term."""
         self._admission.begin()
-
-    def has_admitted(self) -> bool:
-        """See `AdmissionControl.has_admitted`."""
-        return self._admission.has_admitted()
 
     def made_ready(self) -> int:
         """Return how many jobs became ready since the last call."""

@@ -285,9 +285,11 @@ class _Encrypted:
 
     def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
                       durable: bool = False) -> WriteResult:
-        return self._inner.apply_changes([
-            change._replace(writes=[self._put(one) if isinstance(one, Put) else one for one in change.writes],
-                            jobs=self._jobs(change.jobs)) for change in changes], epoch, durable=durable)
+        return self._inner.apply_changes(self._changes(changes), epoch, durable=durable)
+
+    def _changes(self, changes: Sequence[Change]) -> list[Change]:
+        return [change._replace(writes=[self._put(one) if isinstance(one, Put) else one for one in change.writes],
+                                jobs=self._jobs(change.jobs)) for change in changes]
 
     def _put(self, put: Put) -> Put:
         if put.kind not in _KINDS or not isinstance(put.data, bytes):
@@ -310,7 +312,7 @@ class _Encrypted:
     # Nodes
 
     def assign(self, epoch: Epoch, plan: Plan, take_for: SessionId | None = None) -> AssignReceipt:
-        receipt = self._inner.assign(epoch, plan, take_for)
+        receipt = self._inner.assign(epoch, plan._replace(changes=tuple(self._changes(plan.changes))), take_for)
         if take_for is None or not receipt.taken:
             return receipt
         return receipt._replace(taken=self._taken(take_for, receipt.taken))

@@ -6,6 +6,7 @@ when that may have changed (`LeaderStore.assign`). Jobs of closed queues don't c
 | event | from | to |
 |---|---|---|
 | jobs were assigned | any | BUSY |
+| a plan with changes assigned all jobs that they made ready | IDLE | IDLE |
 | none were assigned, and jobs are ready | any | BLOCKED |
 | none were assigned, and none is ready | any | IDLE |
 | woken by a notification, a poll, due jobs, an ended session, a new term or a queue opening | BLOCKED | BUSY |
@@ -21,9 +22,12 @@ from callboard.core.leader.direct_dispatch import eager_plan
 from callboard.core.records import Plan, Survey
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Callable, Collection, Mapping
 
-    from callboard.core.records import AssignReceipt, SessionId
+    from callboard.core.kv.values import Change, WriteResult
+    from callboard.core.records import AssignReceipt, Epoch, SessionId
+
+    Assign = Callable[[Epoch, "RoundWrite"], WriteResult]
 
 _NOTHING: Final = Plan()
 
@@ -43,6 +47,21 @@ class NextAction(Enum):
     WAIT = "ask the store for a notification"
     ROUND = "another round, at once"
     NOTHING = "wait for the next message"
+
+
+class RoundWrite(NamedTuple):
+    """Changes that make jobs ready, to be stored with the assignment of those jobs.
+
+    Attributes:
+        ready: The number of those jobs by queue.
+        route: Makes the plan, given a survey that includes them, and the usual planner.
+        needs_survey: The pools' current capacities matter, even on an idle, single node.
+    """
+
+    changes: tuple[Change, ...]
+    ready: Mapping[str, int]
+    route: Callable[[Survey, Callable[[Survey], Plan]], Plan]
+    needs_survey: bool
 
 
 class Dispatch(NamedTuple):
@@ -75,6 +94,13 @@ class Dispatch(NamedTuple):
     def rests(self) -> bool:
         """True if no round is needed until a notification. An isolated job needs rounds, as a node may empty."""
         return self.phase is Phase.IDLE and not self.seen.isolated
+
+    def presumed(self) -> Survey | None:
+        """Return a survey that needs no read, if this is an idle, single node. The store checks its capacity."""
+        if not (self.rests and self.single_node):
+            return None
+        return Survey(tuple(view._replace(pools=tuple(pool._replace(held=0) for pool in view.pools))
+                            for view in self.seen.sessions), {})
 
     # Transitions
 
@@ -123,6 +149,10 @@ class Dispatch(NamedTuple):
         if given and (not self.single_node or given >= most or given < planned or self.seen.isolated):
             return NextAction.ROUND
         return NextAction.NOTHING
+
+    def after_changes(self, *, given: int, ready: int) -> NextAction:
+        """Return the next action after a plan with changes. A wait goes on if no job was left ready."""
+        return NextAction.NOTHING if self.rests and given == ready else NextAction.ROUND
 
     def after_ahead(self, *, planned: int, given: int) -> NextAction:
         """Return the next action after the eager plan. If a lone leader had capacity left, no jobs remain."""

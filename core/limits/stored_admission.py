@@ -55,7 +55,7 @@ from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.kv.values import Found, KvEntry
+    from callboard.core.kv.values import Found, KvEntry, WriteResult
     from callboard.core.records import AdmissionStep, Epoch
 
 HOLDS: Final = "holds"
@@ -128,17 +128,7 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
 
         `spent` is stored for each key. `version` comes from the view or the previous advance.
         """
-        guard = (Expect(GUARD, ADMISSION_GUARD, version),)
-        own = Change([move_guard(ADMISSION_GUARD), *(put_spent(key, data) for key, data in spent.items())], guard)
-        gone, others = [step for step in steps if step.line == GONE], [step for step in steps if step.line != GONE]
-        drops = [*(Drop(HOLDS, step.row.id) for step in gone),
-                 *(Drop(TURN, step.row.id) for step in gone if step.ticket)]
-        kept = [put_ticket(step.placeholder) for step in gone if step.placeholder]
-        written = self.apply_changes([Change([*drops, *kept], guard), *(_change(step, guard) for step in others),
-                                      Change(expects=guard, acks=acks), own], epoch)
-        moved = [*(gone if written.done[0] else ()), *compress(others, written.done[1:])]
-        return AdmissionReceipt(frozenset(step.row.id for step in moved), written.ready,
-                                written.version if written.done[-1] else None)
+        return admission_receipt(steps, self.apply_changes(admission_changes(version, acks, steps, spent), epoch))
 
     def throttle(self, job_id: str, after_s: float) -> None:
         """Report through the change feed that a job was throttled, so nothing starts under its keys for `after_s`."""
@@ -160,6 +150,26 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
                                   durable=True).done[0]:
             decide_and_write(self, [ask_guard(STOPS), InList(STOP)], partial(_set_beside_stops, key, limit),
                              "the stops of keys", durable=True)
+
+
+def admission_changes(version: int, acks: Sequence[int], steps: Sequence[AdmissionStep],
+                      spent: Mapping[str, bytes]) -> tuple[Change, ...]:
+    """Return the changes of `AdmissionStore.apply_admission`."""
+    guard = (Expect(GUARD, ADMISSION_GUARD, version),)
+    own = Change([move_guard(ADMISSION_GUARD), *(put_spent(key, data) for key, data in spent.items())], guard)
+    gone = [step for step in steps if step.line == GONE]
+    drops = [*(Drop(HOLDS, step.row.id) for step in gone), *(Drop(TURN, step.row.id) for step in gone if step.ticket)]
+    kept = [put_ticket(step.placeholder) for step in gone if step.placeholder]
+    return (Change([*drops, *kept], guard), *(_change(step, guard) for step in steps if step.line != GONE),
+            Change(expects=guard, acks=acks), own)
+
+
+def admission_receipt(steps: Sequence[AdmissionStep], written: WriteResult) -> AdmissionReceipt:
+    """Interpret the result of `admission_changes`."""
+    gone, others = [step for step in steps if step.line == GONE], [step for step in steps if step.line != GONE]
+    moved = [*(gone if written.done[0] else ()), *compress(others, written.done[1:])]
+    return AdmissionReceipt(frozenset(step.row.id for step in moved), written.ready,
+                            written.version if written.done[-1] else None)
 
 
 def _all_holds(store: KvStore) -> tuple[KvEntry, ...]:

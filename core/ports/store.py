@@ -145,6 +145,9 @@ class LeaderStore(Protocol):
         epoch, only if `assign` would give the job to that pool, the pool holds fewer than `most` jobs, the queue has no
         ready job, and the node sends heartbeats (`core.leader.direct_dispatch.beats`) and is listening (see
         `subscribe_dispatch`).
+
+        A plan's `changes` are applied first, as by `apply_changes`. Such a plan neither begins nor ends a wait, keeps
+        the direct-dispatch rules, and does not notify the leader of the jobs that it leaves ready.
         """
         ...
 

@@ -6,6 +6,7 @@ from types import MappingProxyType
 from typing import NamedTuple, NewType
 
 from callboard.core.former_names import former_fields
+from callboard.core.kv.values import Change, WriteResult
 from callboard.core.records.batches import TakenJobs
 from callboard.core.records.jobs import Token
 
@@ -264,12 +265,14 @@ class Plan(NamedTuple):
 
     Attributes:
         dispatch_rules: Direct-dispatch rules that apply while the leader waits, at most one per queue.
+        changes: Changes to apply first, so that the jobs which they make ready can be assigned. They push no jobs.
     """
 
     assignments: tuple[Assignment, ...] = ()
     isolated: tuple[IsolatedAssignment, ...] = ()
     reroutes: tuple[RerouteAssignment, ...] = ()
     dispatch_rules: tuple[DirectDispatch, ...] = ()
+    changes: tuple[Change, ...] = ()
 
     @property
     def empty(self) -> bool:
@@ -290,11 +293,13 @@ class AssignReceipt(NamedTuple):
         assigned: The total number of jobs assigned to each session.
         taken: With `take_for`, that session's jobs, already marked running; otherwise empty.
         idle: The plan assigned nothing, and no unpaused queue has a ready job.
+        written: The result of the plan's changes.
     """
 
     assigned: dict[SessionId, int]
     taken: TakenJobs = TakenJobs()
     idle: bool = False
+    written: WriteResult = WriteResult((), 0, 0)
 
 
 class Released(NamedTuple):

@@ -17,21 +17,21 @@ def test_workflows_resume_after_a_late_term_renewal():
     leader = SimpleNamespace(_epoch=Epoch(1, "boot-1"), _trusted=lambda: False, _check_sessions_s=lambda: 0.5,
                              later=lambda delay_s, message: reported.append((delay_s, message)))
     leader._chore = partial(Dispatcher._chore, leader)
-    leader._flows = SimpleNamespace(has_admitted=lambda: False, made_ready=lambda: 0)
+    leader._flows = SimpleNamespace(made_ready=lambda: 0)
     Dispatcher.flows_due(leader, FlowsDue())
     assert reported == [(0.5, FlowsDue())]
 
 
-def leader_that_made(ready, rounds, *, let_in=False):
+def leader_that_made(ready, rounds):
     return SimpleNamespace(_chore=lambda *_: None, _round=lambda **how: rounds.append(how),
-                           _flows=SimpleNamespace(has_admitted=lambda: let_in, made_ready=lambda: ready),
+                           _flows=SimpleNamespace(made_ready=lambda: ready),
                            _rounds=SimpleNamespace(state=Dispatch()), _notifications=7, _answered=None)
 
 
-@pytest.mark.parametrize(("ready", "admitted", "at_once"), [(1, False, True), (2, False, False), (1, True, False)])
-def test_jobs_are_assigned_ahead_of_their_notification_and_a_single_one_without_a_survey(ready, admitted, at_once):
+@pytest.mark.parametrize(("ready", "at_once"), [(1, True), (2, False)])
+def test_jobs_are_assigned_ahead_of_their_notification_and_a_single_one_without_a_survey(ready, at_once):
     rounds = []
-    Dispatcher.flows_due(leader_that_made(ready, rounds, let_in=admitted), FlowsDue())
+    Dispatcher.flows_due(leader_that_made(ready, rounds), FlowsDue())
     assert rounds == [{"at_once": at_once}]
 
 

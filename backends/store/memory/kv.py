@@ -61,23 +61,26 @@ class KvOperations(MemoryBase):
             table, now_ms = self._open(), self._now_ms()
             if epoch is not None:
                 table.fenced(epoch)
-            facts = _facts(table, changes, now_ms)
-            done = tuple(holds(change, facts) for change in changes)
-            held = list(compress(changes, done))
-            self._push(table, held, now_ms)  # first: it may be refused
-            version = _write(table, writes_of(held, now_ms))
-            for change in held:
-                for n in change.acks:
-                    table.feed.pop(n, None)
-                for item in change.feed_items:
-                    table.tell(*item)
-                for topic in change.notify:
-                    self._notifier.notify(topic)
-            ready = self._move(table, held, facts)
-            if epoch is None:
-                self._wake_leader(table)
-            table.made_ready.clear()  # a leader knows what it has moved
-            return WriteResult(done, version, now_ms, ready)
+            return self._apply(table, changes, epoch, now_ms)
+
+    def _apply(self, table: Table, changes: Sequence[Change], epoch: Epoch | None, now_ms: int) -> WriteResult:
+        facts = _facts(table, changes, now_ms)
+        done = tuple(holds(change, facts) for change in changes)
+        held = list(compress(changes, done))
+        self._push(table, held, now_ms)  # first: it may be refused
+        version = _write(table, writes_of(held, now_ms))
+        for change in held:
+            for n in change.acks:
+                table.feed.pop(n, None)
+            for item in change.feed_items:
+                table.tell(*item)
+            for topic in change.notify:
+                self._notifier.notify(topic)
+        ready = self._move(table, held, facts)
+        if epoch is None:
+            self._wake_leader(table)
+        table.made_ready.clear()  # a leader knows what it has moved
+        return WriteResult(done, version, now_ms, ready)
 
     def _push(self, table: Table, changes: Sequence[Change], now_ms: int) -> None:
         if jobs := [job for change in changes for job in change.jobs]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from itertools import repeat
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
 from callboard.core.kv.rules import check, jobs_with_entries
@@ -51,12 +51,18 @@ class KvPart(Part):
         check(changes)
         script_name = "kv_write_moves" if any(change.moves for change in changes) else "kv_write"
         try:
-            done, version, now_ms, ready = self._call(
+            answer = self._call(
                 script_name, epoch is not None and self._fence(epoch), pack_changes(changes),
                 self._options.queue_max_jobs)
         except Refusal as refusal:
             raise refusals.not_fresh() from refusal
-        return WriteResult(tuple(map(bool, done)), int(version), int(now_ms), ready)
+        return write_result(answer)
+
+
+def write_result(answer: Sequence[Any]) -> WriteResult:
+    """Decode the reply of a key-value write."""
+    done, version, now_ms, ready = answer
+    return WriteResult(tuple(map(bool, done)), int(version), int(now_ms), ready)
 
 
 def _ask(ask: Ask) -> tuple[object, ...]:

@@ -14,10 +14,11 @@ from .expiries import drop_expiries
 from .range_cuts import do_at, grids
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.execution.prefetch import ByteBudget
 
+    from .changes import WaitRow
     from .columns import TakenColumns
     from .range_cuts import Key
     from .tx import Call, Tx
@@ -78,6 +79,16 @@ class Choice:
         long = self._tx.run(*self._request.long_runs).fetchall()
         chosen = {(row[0], row[2]) for row in self._chosen()} if long else set[tuple[int, int]]()
         return next(((batch, till) for batch, till in long if (batch, till) not in chosen), None)
+
+    def add(self, placed: Sequence[WaitRow], known: Mapping[Key, Chosen]) -> None:
+        """Include the jobs that this transaction has placed. If the list had no others, the `known` need no read."""
+        own = sorted(row for row in placed if row[0] == self._request.wait_list)
+        new = [known.get((batch, till)) for _, _, batch, _, till in own]
+        lasting = [row for row in new if row is not None and not row[8]]
+        if known and not self._chosen() and len(lasting) == len(new):
+            self._rows = lasting
+        else:
+            self._rows, self._alive_ms = None, self._tx.now_ms
 
     def take(self, count: int, budget: ByteBudget | None = None) -> list[Chosen]:
         """Remove up to `count` jobs from the wait list, within the byte budget of `budget`."""

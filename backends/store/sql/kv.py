@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import Ask, Change, Move, Put
     from callboard.core.records import Epoch
 
+    from .changes import WaitRow
     from .job_row import JobRow
     from .tx import Call, Tx
 
@@ -52,6 +53,27 @@ _LAST_CHARACTER: Final = "\U0010ffff"
 MANY: Final = 8
 """Minimum number of releases for the bulk path. From here on it saves more than a round trip for other jobs costs."""
 _RELEASES: Final = (Event.ADMIT, Event.BEGIN)
+
+
+class KvWrite(NamedTuple):
+    """Changes, and the reads that decide on them in one transaction."""
+
+    changes: Sequence[Change]
+    reads: Sequence[Call]
+    jobs: NamedJobs
+    others: Sequence[Call]
+
+    @classmethod
+    def of(cls, changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> KvWrite:
+        """Validate the changes, and choose their reads."""
+        check(changes)
+        others: list[Call] = [("feed.others", OTHERS_MAX)] if any(change.unless_feed_of for change in changes) else []
+        return cls(changes, _reads(changes, array), NamedJobs(changes, array), others)
+
+    @property
+    def opening(self) -> tuple[Call, ...]:
+        """The transaction's opening statements."""
+        return *self.reads, *self.jobs.calls, *self.others
 
 
 class KvPart(Part):
@@ -89,23 +111,25 @@ class KvPart(Part):
     def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
                       durable: bool = False) -> WriteResult:
         """Apply the changes whose conditions hold."""
-        check(changes)
-        reads, jobs = _reads(changes, self._dialect.array), NamedJobs(changes, self._dialect.array)
-        others: list[Call] = [("feed.others", OTHERS_MAX)] if any(change.unless_feed_of for change in changes) else []
-        opening = *reads, *jobs.calls, *others
+        write = KvWrite.of(changes, self._dialect.array)
+        opening = write.opening
         transaction = (self._write_tx(*opening, durable=durable) if epoch is None
                        else self._fenced(epoch, *opening, durable=durable))
         with transaction as tx:
-            facts = _facts(tx, reads, jobs, others)
-            done = tuple(holds(change, facts) for change in changes)
-            held, version = list(compress(changes, done)), new_version()
-            _write(tx, held, version)
-            if acks := [n for change in held for n in change.acks]:
-                tx.do("feed.drop", tx.array(acks))
-            tx.feed += [(job_id, int(state), data) for change in held for job_id, state, data in change.feed_items]
-            tx.topics.update(topic for change in held for topic in change.notify)
-            self._push_for(tx, held)
-            return WriteResult(done, version, tx.now_ms, jobs.move(tx, held, facts.jobs) if facts.jobs else 0)
+            return self._apply(tx, write)
+
+    def _apply(self, tx: Tx, write: KvWrite) -> WriteResult:
+        changes, reads, jobs, others = write
+        facts = _facts(tx, reads, jobs, others)
+        done = tuple(holds(change, facts) for change in changes)
+        held, version = list(compress(changes, done)), new_version()
+        _write(tx, held, version)
+        if acks := [n for change in held for n in change.acks]:
+            tx.do("feed.drop", tx.array(acks))
+        tx.feed += [(job_id, int(state), data) for change in held for job_id, state, data in change.feed_items]
+        tx.topics.update(topic for change in held for topic in change.notify)
+        self._push_for(tx, held)
+        return WriteResult(done, version, tx.now_ms, jobs.move(tx, held, facts.jobs) if facts.jobs else 0)
 
     def claim_within(self, puts: Sequence[Put], connection: object, *, rings: str) -> bool:
         """See `callboard.core.durable.events.Joining`."""
@@ -227,6 +251,7 @@ class NamedJobs:
 
     Attributes:
         calls: The statements for its opening.
+        placed: The rows that `move` has added to wait lists.
     """
 
     def __init__(self, changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> None:
@@ -236,6 +261,7 @@ class NamedJobs:
         self._releases = _releases(changes) if len(self._ids) >= MANY else {}
         self._waiters: dict[str, NewWaiter] = {}
         self._rows: dict[str, JobRow] = {}
+        self.placed: list[WaitRow] = []
         self._locks = by_id(array, self._ids, *self._tables) if self._ids and not self._releases else None
         self.calls: tuple[Call, ...] = () if self._locks is None else self._locks.calls
         if self._releases:  # the others' wait lists too: all transactions lock in one order
@@ -278,6 +304,7 @@ class NamedJobs:
             ready += changed.apply(rows[move.job_id], move.event, delay_s=delay_of(move, tx.now_ms), error=move.error,
                                    ordered=Spot(move.line, move.place)) is JobState.READY
         changed.flush()
+        self.placed = [*self.placed, *changed.waits]
         return ready
 
     def _release(self, tx: Tx, moves: Sequence[Move]) -> int:
@@ -285,9 +312,10 @@ class NamedJobs:
         now_ms = tx.now_ms
         jobs = [(self._waiters[move.job_id], due_ms(Due.LATER, now_ms, delay_of(move, now_ms))) for move in moves]
         do_at(tx, "cuts.leave_waits", [(job.pack, 1) for job, _ in jobs])
-        tx.many("changes.wait", [
+        self.placed = [
             (job.queue, storable(rank(job.priority, due, tx.know_aging(job.queue, job.aging_ms))), job.pack, 0, 1)
-            for job, due in jobs])
+            for job, due in jobs]
+        tx.many("changes.wait", self.placed)
         tx.many("changes.set_due", [(job.pack, 0, due) for job, due in jobs])
         for queue, count in Counter(job.queue for job, _ in jobs).items():
             tx.moved(queue, JobState.WAITING, JobState.READY, count)

@@ -41,7 +41,7 @@ SETTLED = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED, S.WAITING})  # `FlowChe
 HELD = frozenset({S.ASSIGNED, S.RUNNING})
 CHARGES_ATTEMPT = frozenset({OutcomeKind.COMPLETED, OutcomeKind.RETRY, OutcomeKind.FAILED})
 FENCED = frozenset({"begin_term", "promote_due", "survey", "poll", "assign", "end_session", "fire_ticks", "prune",
-                    "read_feed", "advance_flows", "read_admission", "apply_admission"})
+                    "read_feed", "advance_flows", "read_admission", "apply_admission", "round"})
 
 
 class Violation(AssertionError):
@@ -208,7 +208,7 @@ class Checks:
         if changed or name in {"begin_term", "end_session", "open_session", "close_session"}:
             self.world.tell(caller, name, "; ".join(changed) or result)
             self._held()
-        if name in {"assign", "push"}:
+        if name in {"assign", "round", "push"}:
             self._capacities(given)
 
     def _reported(self, session: SessionId) -> None:
@@ -258,7 +258,7 @@ class Checks:
             self.entities.changed(job_id, old, new)
         if len(table) != len(rows):
             self.fail(f"{name} lost {rows.keys() - {row.job.id for row in table.values()}}")
-        if changed or name == "apply_admission":
+        if changed or name in {"apply_admission", "round"}:
             self._done = None
         self._touched.clear()
         self.flows.after_operation()
@@ -396,6 +396,13 @@ def _assigned(checks: Checks, old: Seen | None, new: Seen, _about: Any, newest: 
     return old.state is S.READY and new.state in HELD and fresh and _kept(old, new) and not new.started
 
 
+def _admitted_or_assigned(checks: Checks, old: Seen | None, new: Seen, *more: Any) -> bool:
+    if old is None or new.state not in HELD:
+        return _admitted(checks, old, new)
+    ready = old._replace(state=S.READY)
+    return (old == ready or _admitted(checks, old, ready)) and _assigned(checks, ready, new, *more)
+
+
 def _taken(_checks: Checks, old: Seen | None, new: Seen, about: Any, *_: Any) -> bool:
     if old is None or old.token != new.token or not old.session == new.session == about:
         return False
@@ -495,5 +502,5 @@ RULES: dict[str, Any] = {
     "push": _pushed, "promote_due": _promoted, "assign": _assigned, "take": _taken, "mark_started": _marked,
     "finish": _finished, "end_session": _released, "close_session": _released, "cancel": _cancelled,
     "pause": _withdrawn, "retry": _retried, "fire_ticks": _written, "add_steps": _written, "advance_flows": _advanced,
-    "apply_admission": _admitted, "apply_changes": _woken,
+    "apply_admission": _admitted, "apply_changes": _woken, "round": _admitted_or_assigned,
 }

@@ -57,7 +57,7 @@ class LimitChecks:
             if new.state in HELD and not about.may_wait:  # `started` checks jobs that may be prefetched
                 self._held[key].add(job_id)
                 self._need(self._fit(self._held[key], key), "{} run at once under {}", self._held[key], key)
-        if old is not None and (old.state, new.state) == (S.WAITING, S.READY):
+        if old is not None and old.state is S.WAITING and new.state in {S.READY, *HELD}:
             self._admitted(about)
 
     def _fit(self, job_ids: Collection[str], key: str, rate: int | None = None) -> bool:

@@ -49,13 +49,14 @@ class RemoteStore:
     def _ask(self, name: str, operation: Callable[..., Any], *args: Any, **more: Any) -> Any:
         if self.before is not None:
             self.before(name)
+        name = "round" if name == "assign" and args[1].changes else name
         sent = [arg.copy() if isinstance(arg, list) else arg for arg in args]  # a duplicate must not see edits
         call = Call(self._node.store_server, name, partial(operation, *sent, **more), self._about(name, sent))
         return self._node.world.wait(self._process, call)
 
     def _about(self, name: str, args: list[Any]) -> Any:
         """Return the details of an operation that the checks need."""
-        if name == "assign":
+        if name in {"assign", "round"}:
             self._node.checks.gives(self._boot_id, args[1])
         if name in FENCED:
             return self._boot_id, tuple(args[:2]) if name == "end_session" else args[0]

@@ -1,7 +1,7 @@
 -- needs: placing, queues, delivery
 -- Arg = {epoch, owner, isolated, assignments, take_for (the session that fetches its jobs at once, or 0), expiry_error,
--- unroutable, rules}. The rows of its lists are the arguments of the `assign_` functions, or for direct dispatch
--- Rule = {session, pool, queue, most}.
+-- unroutable, rules, in_round (see round.lua)}. The rows of its lists are the arguments of the `assign_` functions, or
+-- for direct dispatch Rule = {session, pool, queue, most}.
 if not leads(A[Arg.epoch], A[Arg.owner]) then return stale() end
 local EPOCH, TAKE_FOR, LAST_ASSIGNMENT = A[Arg.epoch], A[Arg.take_for], tonumber(STORE[Store.last_assignment]) or 0
 local rooms, counts = {}, {}
@@ -227,9 +227,10 @@ for session, n in pairs(counts) do
   if session ~= TAKE_FOR then TOPICS['session-' .. session] = true end
 end
 if #assigned > 0 then SET.hand, SET.waiting = exactly(LAST_ASSIGNMENT), '0' end
+if A[Arg.in_round] then SET.waiting = nil end
 if next(POPPED) or #TOUCHED > 0 then
   flush()
   for topic in pairs(TOPICS) do notify(topic) end
 end
-if #assigned == 0 then idle = wait() end
+if #assigned == 0 and not A[Arg.in_round] then idle = wait() end
 return with_bodies(reply(assigned, OUT, idle))

@@ -1,9 +1,10 @@
 -- needs: changing, kv_row, kv_changes, new_waiters
--- A key-value write that moves jobs. Arg = {fence (or false), changes}. The columns of moves are change, id, event,
--- delay in ms, error, needed, stops, old wait list, new wait list and position.
+-- A key-value write that moves jobs. Arg = {fence (or false), changes, queue_max, in_round (see round.lua)}. The columns
+-- of moves are change, id, event, delay in ms, error, needed, stops, old wait list, new wait list and position.
 -- Returns whether each change was applied, the version, the time, and how many jobs became ready.
 if A[Arg.fence] and not leads(A[Arg.fence][Fence.epoch], A[Arg.fence][Fence.owner]) then return stale() end
 local OF, IDS, WHAT, DELAYS, ERRORS, NEEDED, STOPS, LEAVES, JOINS, POSITIONS = unpack(A[Arg.changes][Changes.moves])
+IDS = IDS or {}
 local others, JOBS, failed, ready = {}, new_waiters(IDS, WHAT, DELAYS, A[Arg.changes][Changes.rare]), {}, 0
 for _, id in ipairs(IDS) do
   if not JOBS[id] then others[#others + 1] = id end
@@ -46,5 +47,6 @@ end
 plan_entries(done, held)
 flush()
 write_entries()
+if A[Arg.in_round] then MADE_READY = {} end
 wake(false)
 return reply(done, VERSION, NOW, ready)
