@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.store import refusals
 from callboard.core.kv.rules import check, jobs_with_entries
 from callboard.core.kv.values import AckChanges, ByIds, Drop, Found, KvEntry, Scan, Sweep, WriteResult
+from callboard.core.leader.direct_dispatch import may_dispatch_child
 from callboard.core.records import JobChange, JobState
 from callboard.core.storage.assignments import parts_of
 
@@ -53,7 +54,7 @@ class KvPart(Part):
         try:
             answer = self._call(
                 script_name, epoch is not None and self._fence(epoch), pack_changes(changes),
-                self._options.queue_max_jobs)
+                self._options.queue_max_jobs, False, may_dispatch_child(changes))  # noqa: FBT003 - `in_round`
         except Refusal as refusal:
             raise refusals.not_fresh() from refusal
         return write_result(answer)

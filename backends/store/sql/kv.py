@@ -19,9 +19,11 @@ from callboard.core.kv.rules import (
     jobs_with_entries,
     moves_of,
     named_jobs,
+    started_parents,
     writes_of,
 )
 from callboard.core.kv.values import ABSENT, NUMBER_MAX, AckChanges, ByIds, Found, InList, KvEntry, Scan, WriteResult
+from callboard.core.leader.direct_dispatch import may_dispatch_child
 from callboard.core.lifecycle import RETRIES, Due, Event, due_ms, meant
 from callboard.core.records import JobChange, JobState, Step
 from callboard.core.storage.ids import flow_of
@@ -34,7 +36,7 @@ from .dialect import ReadOnlyTransaction
 from .job_locks import ANYWHERE, by_id, names_of, states_of
 from .job_row import HAS_ENTRIES
 from .operator import key_holder
-from .producer import push_in
+from .producer import child_reads, push_in
 from .range_cuts import Table, do_at
 from .tx import Part, again
 
@@ -159,7 +161,8 @@ class KvPart(Part):
 
     def _push_for(self, tx: Tx, changes: Sequence[Change]) -> None:
         if jobs := [job for change in changes for job in change.jobs]:
-            _, new = push_in(tx, self._insert, jobs, self._bound)
+            give = self._dispatcher if may_dispatch_child(changes) else None
+            _, new = push_in(tx, self._insert, jobs, self._bound, give=give)
             if new < len(jobs) and any(change.fresh for change in changes):
                 raise refusals.not_fresh()
 
@@ -264,6 +267,8 @@ class NamedJobs:
         self.placed: list[WaitRow] = []
         self._locks = by_id(array, self._ids, *self._tables) if self._ids and not self._releases else None
         self.calls: tuple[Call, ...] = () if self._locks is None else self._locks.calls
+        if may_dispatch_child(changes):
+            self.calls += child_reads([job for change in changes for job in change.jobs], array)
         if self._releases:  # the others' wait lists too: all transactions lock in one order
             self.calls = (("finding.lock_waits_by_id", array(names_of(self._ids))),
                           ("finding.new_waiters", array(list(self._releases))))
@@ -305,6 +310,8 @@ class NamedJobs:
                                    ordered=Spot(move.line, move.place)) is JobState.READY
         changed.flush()
         self.placed = [*self.placed, *changed.waits]
+        parents = [rows[job_id] for job_id in started_parents(changes)]  # their flags have split them off their ranges
+        do_at(tx, "node.mark", [(row.pack, row.at + 1) for row in parents if row.started_ms is None], tx.now_ms)
         return ready
 
     def _release(self, tx: Tx, moves: Sequence[Move]) -> int:

@@ -13,6 +13,8 @@ from storeplaces import PLACES, rigs
 from workflowkit import jobs_of, settle, step
 
 from callboard.core.errors import Conflict
+from callboard.core.execution.run_entries import put_steps
+from callboard.core.kv.values import Change
 from callboard.core.leader.direct_dispatch import BODY_MAX_BYTES
 from callboard.core.records import (
     Assignment,
@@ -281,6 +283,19 @@ def test_the_only_job_of_a_workflow_runs_at_once_and_the_workflow_ends_with_it(r
     rig.succeed(session, given, result=b"7")
     settle(rig)
     assert (rig.state("f"), rig.store.step_results("f~a")) == (JobState.COMPLETED, {-1: b"7"})
+
+
+def test_write_of_a_parent_dispatches_its_child_and_marks_its_own_start(rig: Rig):
+    session = rig.node()
+    with dispatches(rig, session) as dispatched:
+        leave(rig, session, most=5)
+        rig.push("p")
+        parent = dispatched.get(timeout=WAIT_S)
+        change = Change([put_steps("p", b"page", 0)], run=("p", parent.token), jobs=jobs_of("f", step("a")))
+        assert rig.store.apply_changes([change], durable=True).done == (True,)
+        assert (rig.state("f~a"), rig.counts().running) == (RUNNING, 2)
+        assert dispatched.get(timeout=WAIT_S).id == "f~a"
+    assert rig.record("p").started_ms is not None
 
 
 @pytest.mark.parametrize(("steps", "states"), [
