@@ -123,3 +123,24 @@ def test_a_node_whose_session_ends_while_its_outcomes_wait_works_on_in_the_next(
     go.set()
     bench.push(1, prefix="after")
     bench.wait_completed(2)
+
+
+def test_unstored_outcomes_count_against_the_capacity_which_bounds_what_a_kill_repeats(bench, monkeypatch):
+    def finish(session, outcomes):
+        if any(outcome.held.id.startswith("held") for outcome in outcomes):
+            raise StoreUnavailable("away")
+        return real(session, outcomes)
+
+    real = bench.store.finish
+    monkeypatch.setattr(bench.store, "finish", finish)
+    bench.node(slots=2, per_slot=3, session_ttl_s=60.0)
+    bench.node("n2", queue="other")
+    bench.push(50, prefix="held")
+    bench.wait_runs(6)
+    for number in range(3):  # each takes a round of the leader, which sees the idle slots and their backlog
+        bench.push(2, prefix=f"round{number}-", queue="other")
+        bench.wait_completed(2 * number + 2)
+    assert sum(job.queue == "default" for job in bench.runs) == 6
+    assert [row.ready for row in bench.store.counts() if row.queue == "default"] == [44]
+    monkeypatch.undo()
+    bench.wait_completed(56)
