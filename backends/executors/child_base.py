@@ -132,7 +132,7 @@ class ChildBase:
         self.memory = memory
         self.channel = Channel(sock)
         self.output = output
-        self.runs = Runs(self.channel.log_event, output.progress, self.memory.extend)
+        self.runs = Runs(self.channel.log_event, output.progress, self.memory.extend, reports_state=True)
         self.account = Account(self.channel, memory)
         self.waiting: deque[Queued] = deque()
         self.reader = FrameReader()

@@ -353,8 +353,12 @@ class _Encrypted:
         return self._inner.finish(session, [self._outcome(one) for one in outcomes])
 
     def _outcome(self, outcome: Outcome | Completed) -> Outcome | Completed:
-        if isinstance(outcome, Completed) or (outcome.error is None and outcome.result is None):
+        if isinstance(outcome, Completed) or (outcome.error is None and outcome.result is None and not outcome.state):
             return outcome
+        if (state := outcome.state) is not None:
+            outcome = outcome._replace(state=state._replace(writes=tuple(
+                one._replace(data=self.sealing.seal(one.data, _purpose(one.kind), one.id))
+                if one.kind in _KINDS and one.data is not None else one for one in state.writes)))
         seal = partial(self.sealing.seal, owner=outcome.held.id)
         return outcome._replace(error=None if outcome.error is None else seal(outcome.error, "error"),
                                 result=None if outcome.result is None else seal(outcome.result, "result"))

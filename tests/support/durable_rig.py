@@ -26,7 +26,8 @@ DAY_S = 86_400
 class Days:
     """Nothing happens unless the test says so."""
 
-    def __init__(self, rig: Rig) -> None:
+    def __init__(self, rig: Rig, *, reports_state: bool = False) -> None:
+        self.reports_state = reports_state
         self.rig = rig
         self.queue = Queue(rig.store, "memory://days", "q")
         self.session = rig.node(capacity=100)
@@ -44,8 +45,9 @@ class Days:
     def execute(self, job: TakenJob) -> Outcome:
         """Run its code; the store is not told how that ended."""
         with running_jobs_of(self.queue):
-            ending, _ = execute(Runs(discard_event, lambda *_: None), job, boot_ns() / NS, 60.0)
-        end = RunEnd(job.token, *ending[:5], result=ending.result)
+            runs = Runs(discard_event, lambda *_: None, reports_state=self.reports_state)
+            ending, _ = execute(runs, job, boot_ns() / NS, 60.0)
+        end = RunEnd(job.token, *ending[:5], result=ending.result, state=ending.state)
         return outcome_of(end, job.held, *recounted(self.rig.store, [job]), QueueDefaults(), draw=0.0)
 
     def finish(self, outcome: Outcome) -> None:

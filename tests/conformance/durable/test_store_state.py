@@ -7,8 +7,10 @@ from durable_rig import Days
 
 import callboard
 from callboard import current_job
+from callboard.actors.outbox import Outbox
 from callboard.core.durable import state
-from callboard.core.kv.values import Change
+from callboard.core.kv.kinds import STEP
+from callboard.core.kv.values import Change, InList
 from callboard.core.records import Outcome, OutcomeKind
 
 RUNS = []
@@ -113,3 +115,56 @@ def test_states_are_listed_in_pages_and_a_cleared_one_is_gone(days):
     days.work()
     assert sorted(entry.id for entry in state.all_states(days.rig.store)) == sorted(keys)
     assert [state.forget(days.rig.store, keys[0]) for _ in range(2)] == [True, False]
+
+
+# As on a node, where the state is stored with the outcome
+
+
+def outcome_with_state(days, number, **options):
+    days.reports_state = True
+    days.queue.push(add.bind(number), **options)
+    days.lead()
+    return days.execute(days.take())
+
+
+@pytest.mark.parametrize("others", [10, 0])
+def test_finish_stores_the_state_once_and_the_job_owns_its_result(days, others):
+    store = days.rig.store
+    for total in (5, 10):
+        outcome = outcome_with_state(days, 5)
+        for number in range(others):
+            days.rig.push(f"plain-{total}-{number}")
+        outcomes = [outcome, *(Outcome(days.take().held, OutcomeKind.COMPLETED) for _ in range(others))]
+        assert days.queue.state("sum").get("sum", 0) == total - 5
+        assert [store.finish(days.session, outcomes).stale for _ in range(2)] == [(), ()]
+        assert (days.queue.state("sum"), days.result(outcome.held.id)) == ({"sum": total}, total)
+        assert state.saved_by(store, "sum") == outcome.held.id
+    days.work(90 * 86_400)
+    store.prune_finished(until_ms=store.read_entries([]).now_ms)
+    assert store.read_entries([InList(STEP, outcome.held.id)]).entries == ((),)
+    assert days.queue.state("sum") == {"sum": 10}
+
+
+def test_stale_outcome_stores_no_state(days):
+    outcome = outcome_with_state(days, 5)
+    days.finish(Outcome(outcome.held, OutcomeKind.SNOOZED))
+    assert Outbox(days.rig.store, print).finish(days.session, [outcome]).stale == (outcome.held,)
+    assert days.queue.state("sum") == {}
+    assert (days.work(), days.queue.state("sum")) == (1, {"sum": 5})
+
+
+def test_finish_deletes_a_state_that_its_job_has_cleared(days):
+    days.finish(outcome_with_state(days, 5))
+    THEN.append(lambda job: job.state.clear())
+    days.finish(outcome_with_state(days, 7))
+    assert list(state.all_states(days.rig.store)) == []
+
+
+@pytest.mark.parametrize(("what", "total", "reruns"), [("forgets", 7, 1), ("reseals", 12, 0)])
+def test_operator_can_change_state_before_the_outcome_is_stored(days, what, total, reruns):
+    store = days.rig.store
+    days.finish(outcome_with_state(days, 5))
+    outcome = outcome_with_state(days, 7, max_attempts=1)
+    state.forget(store, "sum") if what == "forgets" else state.reseal(store, *state.all_states(store))
+    assert Outbox(store, print).finish(days.session, [outcome]).stale == ()
+    assert (days.work(60), days.queue.state("sum")) == (reruns, {"sum": total})
