@@ -12,6 +12,7 @@ from kit import eventually
 from sqlitekit import job, lead, node, outcome, run
 
 from callboard.backends.clock import SystemClock
+from callboard.core.cluster.fencing import next_number
 from callboard.stores import open_store
 
 if TYPE_CHECKING:
@@ -56,6 +57,8 @@ def test_a_copy_that_is_made_at_work_is_whole_and_can_be_worked_with(kind, tmp_p
         with Pushing(store) as pushing:
             operations = pushing.operations
             place.save()
+        lost = max(lead(store, term).number for term in (2, 3))
+        eventually(lambda: next_number(0, store.store_now_ms()) > lost, WAIT_S, "the time that a restore takes")
         with place.restored() as url, closing(open_store(url, SystemClock())) as copy:
             pairs = [[copy.job(f"{side}-{number}") is not None for side in ("left", "right")]
                      for number in range(pushing.operations)]
@@ -64,6 +67,7 @@ def test_a_copy_that_is_made_at_work_is_whole_and_can_be_worked_with(kind, tmp_p
             (counts,) = copy.counts()
             assert (counts.completed, counts.ready) == (BEFORE // 2, BEFORE // 2 + 2 * sum(left for left, _ in pairs))
             epoch, session = lead(copy, 2, "boot-2"), node(copy, "n2")
+            assert epoch.number > lost, "fencing tokens do not go back"
             assert copy.push([job("after"), job("before-0")]).new == 1
             taken = run(copy, epoch, session, counts.ready + 1)
             assert copy.finish(session, [outcome(one) for one in taken]).applied == len(taken) > 0

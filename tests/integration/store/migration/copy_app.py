@@ -90,9 +90,23 @@ def deposit(cents: int) -> int:
     return job.state["balance"]
 
 
+@callboard.job
+def cart() -> list[object]:
+    job = current_job()
+    job.publish("first", first := job.take("first"))
+    return [first, *job.take_many("rest", 2)]
+
+
+@callboard.job(serial="plan")
+def subscription() -> None:
+    once(f"plan {(plan := current_job().take('change'))}")
+    if plan != "stop":
+        current_job().continue_as_new()
+
+
 def push_before_node() -> None:
     queue = callboard.connect()
-    for function in (broken, killed, streamer, parent):
+    for function in (broken, killed, streamer, parent, cart):
         queue.push(function.bind(), id=function.__name__, tags=["moving"])
     queue.push(sleeper.bind(), id="sleeper", queue="timers")
     queue.send("streamer", "early", "early")
@@ -102,9 +116,13 @@ def push_before_node() -> None:
         queue.push(deposit.bind(cents), id=f"deposit-{cents}")
     flow = Workflow("flow").add("parts", [plain.bind("part 0"), plain.bind("part 1")]).add("go", event("go"))
     queue.push(flow.add("sum", plain.bind("sum", given=result("parts")), after="go"), id="flow")
-    callboard.Client().limit_key("daily", rate=1, per=86_400)
+    callboard.Client().limit_key("daily", rate=10, per=86_400)
     for number in range(2):
-        queue.push(plain.bind(f"rated {number}"), id=f"rated-{number}", limit="daily")
+        queue.push(plain.bind(f"rated {number}"), id=f"rated-{number}", limit={"daily": 6})
+    for item in ("tea", "milk"):
+        queue.post("cart", item, id=item)
+    queue.post(subscription.bind(), "silver")
+    queue.push(cart.bind(), id="replaced", unique=callboard.Unique("newest", replace=True))
 
 
 def push_after_node() -> None:
@@ -114,3 +132,12 @@ def push_after_node() -> None:
     queue.push(plain.bind("ordered 0"), queue="ordered", priority=5, unique="first")
     queue.push(plain.bind("expired"), id="expired", expires=0.01)
     queue.push(plain.bind("debounced"), unique=callboard.Unique("debounced", debounce=1))
+    for plan in ("gold", "stop"):
+        queue.post(subscription.bind(), plan)
+
+
+def push_after_tour() -> None:
+    queue = callboard.connect()
+    for item in ("milk", "cake"):  # the first is a repeat
+        queue.post("cart", item, id=item)
+    queue.push(plain.bind("newest"), unique=callboard.Unique("newest", replace=True))
