@@ -56,6 +56,12 @@ def chat(name, then=""):
     return name * 20_000
 
 
+@callboard.job(name="customer.listen", serial="chat:{name}", limit={"api:{name}": 2}, strict=True, **OWN)
+def listen(name):
+    if current_job().take(f"message of {name}", timeout=0):
+        current_job().continue_as_new()
+
+
 def engine_with_files(rig, folder):
     UNDONE.clear()
     vars(rig.store)["result_files"] = result_files(str(folder))
@@ -75,13 +81,17 @@ def add_customer(engine, name):
     push("completed", unique=callboard.Unique(f"welcome:{name}", period=30 * 86_400))
     push("failed", "fail")
     queue.push(callboard.chain(chat.bind(name), chat.bind(name)), id=f"workflow:{name}")
+    queue.post(listen.bind(name), name, id=f"taken by {name}")
     for after_s in (0, 2, 60):
         engine.work(after_s)
     push("asleep", "wait")
     engine.work()
     queue.send(f"asleep:{name}", f"unread by {name}", name)
     push("waiting", expires=90 * 86_400)
-    queue.send(push("delayed", delay=3_600, unique=callboard.Unique(f"remind:{name}", replace=True)), name, name)
+    for to in (f"asleep:{name}", listen.bind(name)):
+        queue.post(to, name, id=f"unread by {name}")
+    for label in ("replaced", "delayed"):
+        queue.send(push(label, delay=3_600, unique=callboard.Unique(f"remind:{name}", replace=True)), name, name)
     store.cancel(push("cancelled"))
     for _ in range(2):
         push("purged", queue="purged")

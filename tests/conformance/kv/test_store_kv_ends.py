@@ -33,7 +33,6 @@ def test_only_settings_and_bounded_kinds_are_left_when_all_jobs_are_gone(rig, tm
     engine.queue.push(callboard.Workflow().add("asks", ask.bind("x")), id="mailbox")
     send(store, "mailbox~asks", "unread", 1, reach=Reach.EXCLUSIVE)
     add_customer(engine, "acme")
-    engine.queue.post("asleep:acme", "left over")
     written = set(entries(store))
     debounce.push(store, "key", engine.queue.prepare(echo.bind(""), {}), 1.0, request_id="request")
     store.apply_changes([Change([put_counts((), (), store.store_now_ms())])])

@@ -22,6 +22,9 @@ INSERT INTO callboard_bells (topic, rung, sender, rung_s) VALUES ?
 -- name: sent
 SELECT topic, rung, sender FROM callboard_bells WHERE topic {texts ?}
 
+-- name: drop
+DELETE FROM callboard_bells WHERE topic {texts ?}
+
 -- name: drop_old
 DELETE FROM callboard_bells WHERE rung_s < unix_timestamp() - ?
 

@@ -81,6 +81,7 @@ class MariadbNotifier:
         self._lock = threading.RLock()  # used directly: an interrupt in `with condition` can leave it locked
         self._changed = threading.Condition(self._lock)
         self._unsent: set[str] = set()
+        self._sending = threading.Lock()
         self._thread: threading.Thread | None = None
 
     def listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
@@ -118,6 +119,11 @@ class MariadbNotifier:
                             _NOW))
                       for topic in sorted(topics, key=key_of))  # InnoDB locks them in this order
         return statement(self._statements["notifications.send"]).filled((rows,))
+
+    def discard(self, topics: Sequence[str]) -> None:
+        """Drop the unsent notifications on these topics, and wait for those that are being sent."""
+        with self._sending, self._lock:
+            self._unsent.difference_update(topics)
 
     def is_listening(self) -> bool:
         """Return True if notifications from the server are being received."""
@@ -174,7 +180,8 @@ class MariadbNotifier:
         try:
             connection = MariadbConnection(raw)
             while self._has_work_within(_REST_S):
-                self._work_off(connection)
+                with self._sending:
+                    self._work_off(connection)
                 self._served = True
                 if self._closed:
                     return

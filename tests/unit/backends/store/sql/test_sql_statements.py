@@ -18,7 +18,7 @@ DIALECTS = {"sqlite": sqlite_dialect, "postgresql": postgresql_dialect, "mariadb
 COMPLETED = {"changes.complete_held"}
 FOLDED = {"prune.caller_counts", "prune.drop_caller_counts", "prune.status"}
 POLLED = {"notifications.sent", "notifications.wait", "notifications.drop_old", "notifications.drop_all",
-          "notifications.woken"}
+          "notifications.woken", "notifications.drop"}
 WATCHED = {"notifications.watch"}
 MANY = {"producer.insert_rows", "producer.inserted_since"}
 KEPT_UP = {"prune.fold_counts"}
