@@ -11,7 +11,7 @@ import realwork
 from works import HTTP, WORKS
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
 
 ALL = frozenset({"push", "noop", "idle", "later", "bytes", *(work.name for work in WORKS)})
 """Measures: push single and bulk, drain of no-op jobs, idle latency and memory, jobs due later, the bytes of a
@@ -21,6 +21,7 @@ ONCE = ALL - {"push", "noop", "idle", "bytes", "sleep 10 ms"}
 NODE, RUBY = "node", "ruby"
 """The environments of those that are written for Node.js (nodejs.py) and Ruby (ruby.py)."""
 SHORT = frozenset({"push", "noop", "idle"})
+MAIN, LOADS, MYSQL = "main", "loads", "mysql"
 _NONE: Mapping[str, str] = MappingProxyType({})
 
 
@@ -53,6 +54,11 @@ class Contender:
     nodes: int = 1
     leader_apart: bool = False
     rtt_ms: int = 0
+
+    @property
+    def group(self) -> str:
+        """Contenders of one group share tables, so they must be measured on one machine."""
+        return LOADS if self.measures & loads.MEASURES else MYSQL if self.place == "mysql" else MAIN
 
     @property
     def repeated(self) -> frozenset[str]:
@@ -156,6 +162,11 @@ CONTENDERS = (*_BARE, _LIST, *_OURS, _FOUR, _APART, *_REDIS_PEERS, *_OTHER_PEERS
 BY_NAME = {one.name: one for one in CONTENDERS}
 SCRIPTS = ("growth", "leader", "startup", "streams", "backlogs", "keys", "sleepers", "api")
 """The scripts that a run includes beside the contenders."""
+
+
+def groups_of(names: Iterable[str]) -> set[str]:
+    """Return the groups of these contenders and scripts."""
+    return {BY_NAME[name].group if name in BY_NAME else MAIN for name in names}
 
 
 def chosen(only: str) -> list[str]:

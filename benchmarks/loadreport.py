@@ -33,7 +33,7 @@ Senders, each a process, post 400 messages in all to one job. It takes them one 
 order. The rate counts from the first post until the last message is taken. For a reply, the job publishes a value for
 each message, and the sender waits for it. callboard uses `post`, `take`, `publish` and `query`. DBOS uses `send`,
 `recv`, `set_event` and `get_event`, with a client that listens and its shortest notification delay; neither is its
-default. A waiting DBOS workflow keeps its thread, while a callboard job gives up its slot.""",
+default. A waiting DBOS workflow keeps its thread, while a callboard job gives up its slot after a second.""",
      [(INBOXES, "messages/s", "rate", 0), (REPLIES, "from a post to its reply, p50, ms", "ms", 1)]),
 )
 """Title, text and tables. A table has its loads, its unit, the result's name, and its digits."""

@@ -53,6 +53,7 @@ INBOXES = (
 REPLIES = (
     Load("reply busy", "after a pause of 10 ms", "push_replier", 30, pause_s=0.01),
     Load("reply quiet", "after 300 ms", "push_replier", 7, pause_s=0.3),
+    Load("reply asleep", "after 1.5 s, when callboard's job sleeps", "push_replier", 3, pause_s=1.5),
 )
 FLEETS = (
     Load("fleet plain", "one wait", "push_waiting", 800),

@@ -28,6 +28,7 @@ class Places:
     def __init__(self) -> None:
         self._ending = ExitStack()
         self._servers: dict[str, Any] = {}
+        self._versions: dict[str, str] = {}
         self._answers: Answers | None = None
         self._folder = Path(self._ending.enter_context(tempfile.TemporaryDirectory(prefix="callboard-bench-")))
 
@@ -80,12 +81,13 @@ class Places:
             server = getattr(servers, name)(durable=not easy)
             self._ending.callback(server.close)
             self._servers[kind] = server.start()
+            ask = {"postgresql": _version_postgresql, "mariadb": _version_mariadb, "mysql": _version_mariadb}
+            self._versions[kind] = ask.get(kind, _version_redis)(server)
         return self._servers[kind]
 
     def versions(self) -> dict[str, str]:
         """Of the servers that were started."""
-        ask = {"postgresql": _version_postgresql, "mariadb": _version_mariadb, "mysql": _version_mariadb}
-        return {kind: ask.get(kind, _version_redis)(server) for kind, server in self._servers.items()}
+        return dict(self._versions)
 
 
 def _bytes_sqlite(path: str) -> int:

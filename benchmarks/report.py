@@ -8,25 +8,24 @@ from textwrap import fill
 from typing import TYPE_CHECKING
 
 import loadreport
-import loads
 import measure
 import plot
 import summary
-from contenders import BY_NAME, CONTENDERS, Contender
+from contenders import BY_NAME, CONTENDERS, LOADS, MAIN, MYSQL, Contender
 from realwork import SHAPES, WAITS
 from works import HTTP, WORKS
 
 if TYPE_CHECKING:
-
     from results import Results
 
 PLACES = (("redis", "Redis that writes to the disk before it answers"), ("sqlite", "SQLite"),
-          ("postgresql", "PostgreSQL"), ("mariadb", "MariaDB"), ("mysql", "MySQL"),
+          ("postgresql", "PostgreSQL"), ("mariadb", "MariaDB"),
           ("redis-everysec", "Redis that writes to the disk each second"))
 PLOTS = (("drain noop", "drain", "Drain of no-op jobs", "jobs/s"), ("bulk push", "push", "Bulk push", "jobs/s"),
          ("idle p50", "latency", "Idle latency, push to start, p50", "ms"),
          ("pss", "memory", "Memory of the workers (PSS)", "MiB"),
          ("cpu sleep 10 ms", "cpu", "CPU of the workers for a job of 10 ms of sleep", "ms"))
+_NOT_MEASURED = "Not measured in this run."
 _RATES = (("drain noop", 0), ("bulk push", 0), ("single push", 0), ("worker cpu", 3), ("server cpu", 3))
 _RATES_HEAD = ["", "drain, jobs/s", "bulk push, jobs/s", "single push, jobs/s", "workers' CPU, s per 1,000",
                "server's CPU, s per 1,000"]
@@ -43,6 +42,12 @@ Ten jobs at a time. On two cores, at most 2,000 jobs/s of 1 ms of computing are 
 jobs 10,000, 1,000 and 100."""
 _CPU_TEXT = """\
 The CPU time of all worker processes for one job, the job's own work included."""
+_REAL_TABLES = (
+    *(([unit, *(shape.title for shape in SHAPES)], tuple((f"{name} {shape.name}", digits) for shape in SHAPES))
+      for unit, name, digits in (("jobs or steps/s", "real", 0), ("ms of CPU for each", "real cpu", 2),
+                                 ("pushes/s", "real push", 1))),
+    (["idle, p50, ms", *WAITS.values()], tuple((f"real {name}", 1) for name in WAITS)),
+)
 _REAL_TEXT = """\
 Empty jobs are pushed one by one while the workers are stopped. Timing starts when they resume. CPU is that of the
 workers and the server, until half a second after the last job. A key lets one job run at a time. `process` is
@@ -52,6 +57,7 @@ _ADMISSION_TEXT = """\
 Two baselines show what keys and tenants cost at least. *No admission* runs plain jobs, but assigns no more at a time
 than 100 keys or the tenants' [window](../docs/limits.md#multi-tenant-fairness) allow. *Bare admission* runs the real
 jobs under the same caps, with a leader that only makes them ready, without fencing, fairness or a record."""
+_BYTES = (("bytes", 0),)
 _BYTES_HEAD = ["", "bytes of a waiting job"]
 _BYTES_TEXT = """\
 By how much an empty store grows for each no-op job of a bulk push: on Redis the memory without buffers, elsewhere the
@@ -59,8 +65,11 @@ pages of all tables and indexes. In callboard, a job that is pushed alone
 [takes far more](#single-jobs-in-redis)."""
 _PARTS_HEAD = ["begun, UTC", "commit", "seed", "load", "command"]
 _PARTS_TEXT = """\
-These results were measured in parts, one after the other on this machine. Where a later part measured a queue again,
-only that one counts."""
+These results were measured in parts, one after the other. Where a later part measured a queue again, only that one
+counts."""
+_MYSQL_TEXT = """\
+The work of the sections above, with MySQL's default TLS and synced binary log. It also runs the
+[production loads](#production-loads)."""
 _HTTP_TEXT = """\
 Each job calls a server of this machine, which answers after 100 ms. A hundred run at a time, so at most 1,000 jobs/s
 are possible."""
@@ -100,7 +109,7 @@ _ABOUT = """\
 
 | | |
 |---|---|
-| machine | {machine} |
+| machine, unless a section names another | {machine} |
 | measured | {started} to {ended} UTC, commit {commit}, seed {seed} |
 | load of the machine | {load:.1f} at the start, {load_end:.1f} at the end; about 2 is this run's own |
 | command | {command} |
@@ -157,8 +166,7 @@ def page(results: Results) -> str:
              "## Method", "", *_about(results), "", "## No-op jobs", "",
              *[f"![{title}](plots/{file}.svg)" for _, file, title, _ in PLOTS[:2]], ""]
     for place, title in PLACES:
-        parts += [f"### {title}", "", _table(results, place, _RATES_HEAD, _RATES), "",
-                  *_separate(results, f"callboard-{place}-thread")]
+        parts += [f"### {title}", "", _table(results, place, _RATES_HEAD, _RATES), ""]
     parts += ["## Idle: push to start, and memory", "", f"![{PLOTS[2][2]}](plots/latency.svg)",
               f"![{PLOTS[3][2]}](plots/memory.svg)", "", _table(results, "", _IDLE_HEAD, _IDLE), "",
               "## Other work", "", *_WORK_TEXT.splitlines(), "", _table(results, "", _WORK_HEAD, _WORK), "",
@@ -166,19 +174,30 @@ def page(results: Results) -> str:
               _table(results, "", _CPU_HEAD, _CPU), "",
               "### HTTP calls", "", *_HTTP_TEXT.splitlines(), "", _table(results, "", _HTTP_HEAD, _HTTP), "",
               *_real(results), *_loads(results), *_scripts(results),
-              "## Bytes", "", *_BYTES_TEXT.splitlines(), "", _table(results, "", _BYTES_HEAD, (("bytes", 0),)), "",
-              *_own(results), *_recorded(), *_missing(results), *_commands(results), *_parts(results)]
+              "## Bytes", "", *_BYTES_TEXT.splitlines(), "", _table(results, "", _BYTES_HEAD, _BYTES), "",
+              *_mysql(results), *_own(results), *_recorded(), *_missing(results), *_commands(results),
+              *_parts(results)]
     return "\n".join(parts)
+
+
+def _origin(results: Results, group: str) -> list[str]:
+    commit, machine = results.origin(group, "commit"), results.origin(group, "machine")
+    other = f" on another machine, so compare within this section only: {machine}"
+    return [f"Measured at commit {commit}{'' if results.origin(MAIN, 'machine') in {'', machine} else other}.",
+            ""] if commit else []
+
+
+def _mysql(results: Results) -> list[str]:
+    layouts = ((_RATES_HEAD, _RATES), (_IDLE_HEAD, _IDLE), (_WORK_HEAD, _WORK), (_CPU_HEAD, _CPU), *_REAL_TABLES,
+               (_BYTES_HEAD, _BYTES))
+    tables = [table for layout in layouts if (table := _table(results, "", *layout, group=MYSQL)) != _NOT_MEASURED]
+    return ["## MySQL", "", _MYSQL_TEXT, "", *_origin(results, MYSQL), "\n\n".join(tables) or _NOT_MEASURED, ""]
 
 
 def _real(results: Results) -> list[str]:
     parts = ["## Keys, tenants, steps and workflows", "", *_REAL_TEXT.splitlines(), ""]
-    for unit, name, digits in (("jobs or steps/s", "real", 0), ("ms of CPU for each", "real cpu", 2),
-                               ("pushes/s", "real push", 1)):
-        columns = tuple((f"{name} {shape.name}", digits) for shape in SHAPES)
-        parts += [_table(results, "", [unit, *(shape.title for shape in SHAPES)], columns), ""]
-    waits = tuple((f"real {name}", 1) for name in WAITS)
-    parts += [_table(results, "", ["idle, p50, ms", *WAITS.values()], waits), ""]
+    for head, columns in _REAL_TABLES:
+        parts += [_table(results, "", head, columns), ""]
     shapes = [shape for shape in SHAPES if shape.name in {"plain", "tenants", "keys"}]
     parts += ["### The cost of admission", "", _ADMISSION_TEXT, "",
               _table(results, "", ["jobs/s", *(shape.title for shape in shapes)],
@@ -190,14 +209,12 @@ def _real(results: Results) -> list[str]:
 
 
 def _loads(results: Results) -> list[str]:
-    parts = ["## Production loads", "", loadreport.INTRO, ""]
-    if commits := results.commits_of([one.name for one in CONTENDERS if one.measures & loads.MEASURES]):
-        parts += [f"Measured at commit {', '.join(commits)}.", ""]
+    parts = ["## Production loads", "", loadreport.INTRO, "", *_origin(results, LOADS)]
     for title, text, tables in loadreport.SECTIONS:
         parts += [f"### {title}", "", text, ""]
         for columns, unit, name, digits in tables:
             parts += [_table(results, "", [unit, *(load.title for load in columns)],
-                             tuple((f"{load.name} {name}", digits) for load in columns)), ""]
+                             tuple((f"{load.name} {name}", digits) for load in columns), group=LOADS), ""]
     return parts
 
 
@@ -224,6 +241,7 @@ def _about(results: Results) -> list[str]:
     versions = ", ".join(f"{name} {version}" for name, version in sorted(about.get("versions", {}).items()))
     servers = ", ".join(f"{name} {version}" for name, version in about.get("servers", {}).items())
     fields = {"ended": "(not ended)", "load_end": 0.0, **about, "command": f"`{about['command']}`"}
+    fields["machine"] = results.origin(MAIN, "machine") or about["machine"]
     if len(results.parts) > 1:
         fields |= {key: ", ".join(dict.fromkeys(str(part[key]) for part in results.parts))
                    for key in ("commit", "seed")}
@@ -238,20 +256,21 @@ def _about(results: Results) -> list[str]:
 
 
 def _table(results: Results, place: str, head: list[str], columns: tuple[tuple[str, int], ...], *,
-           baselines: bool = False) -> str:
+           group: str = MAIN, baselines: bool = False) -> str:
     """Tabulate the contenders that have one of these values, on one store or, if `place` is empty, on all."""
     rows = []
     for one in CONTENDERS:
-        if (one.module in _ADMISSION_BASELINES) != baselines:
+        if one.group != group or (one.module in _ADMISSION_BASELINES) != baselines:
             continue
         if (not place or one.place == place) and any(results.of(one.name, name) for name, _ in columns):
             title = f"**{one.title}**" if one.module.startswith("callboard") else one.title
             rows.append([title, *(measure.spread(results.of(one.name, name), digits) for name, digits in columns)])
-    return measure.table(head, rows) if rows else "Not measured in this run."
+    return measure.table(head, rows) if rows else _NOT_MEASURED
 
 
 def _plot_rows(results: Results, name: str) -> list[plot.Row]:
-    found = [one for one in CONTENDERS if one.place != "redis-everysec" and results.of(one.name, name)]
+    found = [one for one in CONTENDERS
+             if one.group == MAIN and one.place != "redis-everysec" and results.of(one.name, name)]
     ordered = sorted(found, key=lambda one: -(results.median(one.name, name) or 0.0))
     return [plot.Row(one.title, results.of(one.name, name), _colour(one)) for one in ordered]
 
@@ -302,7 +321,7 @@ def _commands(results: Results) -> list[str]:
             title = one.title.replace(f", {one.place}", "").replace(", Redis", "")
             if one.name.startswith("real-"):
                 title += ": keys, steps and workflows"
-            elif one.measures & loads.MEASURES:
+            elif one.group == LOADS:
                 title += ": production loads"
             titles.setdefault("<br>".join(f"`{command}`" for command in commands), title)
     rows = sorted(([title, command] for command, title in titles.items()), key=lambda row: row[0].lower())

@@ -7,15 +7,13 @@ import statistics
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from contenders import SCRIPTS
+from contenders import SCRIPTS, groups_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
     from pathlib import Path
 
 Values = dict[str, list[float]]
-_ALIKE = ("machine", "size")
-_OF_A_PART = ("command", "started", "commit", "seed", "load")
+_OF_A_PART = ("command", "started", "commit", "seed", "load", "machine")
 
 
 @dataclass
@@ -35,7 +33,7 @@ class Results:
         keys: the rows of keys.py.
         sleepers: the rows of sleepers.py.
         api: the rows of api.py.
-        separate: by script or contender, the method of figures from outside these parts. A new part replaces them.
+        separate: by script, the method of figures from outside these parts. A new part replaces them.
         parts: the commands that these come from: when, at which commit, and whom each has measured.
     """
 
@@ -62,16 +60,19 @@ class Results:
         """
         if self.about and not self.parts:
             raise SystemExit("--add: these results don't say which parts they have; choose an empty --output")
-        for key in _ALIKE if self.about else ():
-            if about[key] != self.about[key]:
-                raise SystemExit(f"--add: the results there have {key} {self.about[key]}, this run has {about[key]}")
+        if self.about and about["size"] != self.about["size"]:
+            raise SystemExit(f"--add: the results there have size {self.about['size']}, this run has {about['size']}")
+        left = [{**part, "names": [name for name in part["names"] if name not in names]} for part in self.parts]
+        for part in left:
+            if part["machine"] != about["machine"] and groups_of(part["names"]) & groups_of(names):
+                raise SystemExit(f"--add: results in the same tables have machine {part['machine']}, this run has "
+                                 f"{about['machine']}; measure those too, or choose an empty --output")
         for name in names:
             for kept in (self.values, self.commands, self.failures, self.separate):
                 kept.pop(name, None)
             self.failures.pop(f"{name}.py", None)
         for name in set(SCRIPTS).intersection(names):
             getattr(self, name).clear()
-        left = [{**part, "names": [name for name in part["names"] if name not in names]} for part in self.parts]
         self.parts = [*(part for part in left if part["names"]),
                       {**{key: about[key] for key in _OF_A_PART}, "names": names}]
         self.about = {**about, "versions": self.about.get("versions", {}), "servers": self.about.get("servers", {}),
@@ -93,9 +94,9 @@ class Results:
         found = self.of(name, measure)
         return statistics.median(found) if found else None
 
-    def commits_of(self, names: Collection[str]) -> list[str]:
-        """Return the commits at which these contenders were measured."""
-        return list(dict.fromkeys(part["commit"] for part in self.parts if set(names) & set(part["names"])))
+    def origin(self, group: str, key: str) -> str:
+        """Return the commits or the machine of a group's results; empty if it has none."""
+        return ", ".join(dict.fromkeys(part[key] for part in self.parts if group in groups_of(part["names"])))
 
     def save(self, path: Path) -> None:
         """Write it."""

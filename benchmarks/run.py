@@ -66,15 +66,20 @@ def main() -> None:
                 _start(options, places, results)
             _trials(options, [contenders.BY_NAME[name] for name in names if name not in contenders.SCRIPTS], places,
                     results)
-            results.about["servers"] |= places.versions()
-        results.about.update(ended=_now(), load_end=os.getloadavg()[0])
-        results.save(path)
+            _save(results, places, path)
     results = load(path)
     report.write(results, options.output)
     if options.output.resolve() == HERE.resolve():
         readme = HERE.parent / "README.md"
         readme.write_text(summary.update_readme(readme.read_text(), results))
     print(goals.table(results))
+
+
+def _save(results: Results, places: Places, path: Path) -> None:
+    """Write all that a report needs, since the run may be interrupted."""
+    results.about["servers"] |= places.versions()
+    results.about.update(ended=_now(), load_end=os.getloadavg()[0])
+    results.save(path)
 
 
 def _script_arguments(options: argparse.Namespace) -> dict[str, tuple[str, ...]]:
@@ -139,7 +144,7 @@ def _trials(options: argparse.Namespace, chosen: list[contenders.Contender], pla
             results.add(one.name, trial.values)
             results.commands[one.name] = trial.commands or results.commands.get(one.name, [])
             _version(one, results)
-            results.save(options.output / "results.json")
+            _save(results, places, options.output / "results.json")
             took_s = time.monotonic() - started_s
             print(f"{repetition}: {one.title}: {_summary(one, trial, results)} ({took_s:.0f} s)", flush=True)
         if repetition == 1:

@@ -170,7 +170,7 @@ class Agent:
         """Return the milliseconds from each post to its reply, without those at the job's start and end."""
         job_id, times_ms = self._peer.push_replier(count + 2), []
         for at in range(count + 2):
-            await asyncio.sleep(pause_s)
+            await asyncio.sleep(pause_s if 0 < at <= count else 0)
             started_s = time.perf_counter()
             self._peer.post(job_id, f"reply {at}")
             if (reply := self._peer.query(job_id, f"reply {at}")) != at:

@@ -186,6 +186,20 @@ def test_part_with_fewer_repetitions_joins_and_loads_name_their_commit():
     assert "| DBOS, postgresql, +2 ms | - | 3.00 |" in page
 
 
+@pytest.mark.parametrize(("name", "metric", "section"), [("callboard-mysql-thread", "idle p50", "MySQL"),
+                                                         ("load-dbos", "reply quiet ms", "Production loads")])
+def test_results_of_another_machine_stay_in_their_own_section(name, metric, section):
+    results = Results()
+    results.begin(about("one", machine="first"), ["rq"])
+    results.begin(about("two", machine="second"), [name])
+    results.add(name, {metric: 765.0})
+    page = report.page(results)
+    [text] = [text for text in page.split("\n## ") if "| 765.0" in text]
+    assert text.startswith(section)
+    assert "this section only: second." in text
+    assert "| first |" in page
+
+
 def test_latency_delays_a_round_trip():
     with (socket.create_server((network.HOST, 0)) as server,
           closing(network.Latency(server.getsockname()[1], 20)) as latency,
