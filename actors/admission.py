@@ -11,15 +11,18 @@ from typing import TYPE_CHECKING, Final
 from callboard.actors.kept_turns import KeptTurns
 from callboard.actors.key_loader import KeyLoader
 from callboard.actors.waiter_counts import WaiterCounter
+from callboard.core.kv.values import Waiters
 from callboard.core.leader.dispatch import RoundWrite
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.admission import Admission
+from callboard.core.limits.permits import FREE
 from callboard.core.limits.serial import KEPT
 from callboard.core.limits.stored_admission import (
     STARTED,
     admission_changes,
     admission_receipt,
     begun_among,
+    heads_in,
     heads_of,
     holders_now,
 )
@@ -34,6 +37,7 @@ from callboard.core.storage.wait_lists import ADMIT_LATER
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
+    from callboard.core.kv.values import KvEntry
     from callboard.core.leader.dispatch import Assign
     from callboard.core.ports import JobStore
     from callboard.core.records import AdmissionReceipt, Epoch, JobChange, Plan, Survey
@@ -49,6 +53,9 @@ DELAYED_MAX: Final = 50
 """Maximum delayed key holders read per sweep. Each takes a request."""
 READ_MAX: Final = 2_000
 """Approximate maximum of jobs read from wait lists per request."""
+HEAD_JOBS: Final = 2
+HEAD_LISTS_MAX: Final = 4
+"""The first jobs of so few wait lists are read with the change feed, in case its items free their keys."""
 GATHER_S: Final = 0.001
 GATHER_MAX_S: Final = 0.02
 """Cap on the time that changes accumulate, `GATHER_S` per remaining job, while only serial batches are running."""
@@ -75,6 +82,7 @@ class AdmissionControl:
         self._slots_ms = self._checked_ms = -math.inf
         self.next_s: float | None = None
         """Seconds until a round is due even without changes, or None."""
+        self._is_used = False
         self._counter = WaiterCounter(store)
         self.kept_turns = KeptTurns(store, self._keys)
 
@@ -97,15 +105,30 @@ class AdmissionControl:
         return (admission is None or not admission.empty or admission.capacity.stops.any_over(now_ms)
                 or self._counter.is_due(now_ms) or self._keys.is_due(admission, now_ms))
 
+    def heads_wanted(self) -> list[Waiters]:
+        """Return the wait lists to read with the change feed. A cluster without keys or tenants reads none."""
+        if self._admission is None or not self._is_used:
+            return []
+        lists = self._admission.waiting.lengths
+        return [Waiters(line, HEAD_JOBS) for line in ("", *(lists if len(lists) <= HEAD_LISTS_MAX else ()))
+                if line != ADMIT_LATER]
+
+    def can_wait(self, feed: Iterable[JobChange], now_ms: int, until_ms: int) -> bool:
+        """Return whether no job would be admitted until then, whether or not these changes are processed."""
+        admission = self._admission
+        return (admission is not None and not admission.serial.has_more
+                and all(admission.frees_nothing(one.job_id.removeprefix(LIMITED)) for one in feed)
+                and not admission.has_room(now_ms) and (admission.next_ms(now_ms) or until_ms) >= until_ms)
+
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """See `Admission.plan`."""
         return decide(survey) if self._admission is None else self._admission.plan(survey, decide)
 
     def advance(self, epoch: Epoch, feed: Sequence[JobChange], *, more: bool = False,
-                read_ms: int | None = None) -> tuple[int, bool]:
+                read_ms: int | None = None, heads: Iterable[Sequence[KvEntry]] = ()) -> tuple[int, bool]:
         """Process the changes read at store time `read_ms`, and admit jobs. Store errors propagate.
 
-        `more` means that further changes wait.
+        `more` means that further changes wait. `heads` answers `heads_wanted`.
 
         Returns:
             The number of jobs that became ready without `assign`, and whether another round should follow at once.
@@ -116,6 +139,7 @@ class AdmissionControl:
         rows, now_ms = self._rows_of(feed, read_ms)
         self._counter.drop_erased(feed)
         ordered = [one for one in feed if one.job_id == LIMITED and one.state is JobState.RUNNING]
+        self._is_used |= bool(feed)
         admission = self._known(epoch, now_ms, reload=bool(ordered))
         if unread := [job_id for job_id in admission.prefetch.ids if job_id not in rows]:
             rows |= self._rows(unread)[0]
@@ -135,7 +159,7 @@ class AdmissionControl:
         steps = self.kept_turns.advance(admission, steps, feed, now_ms)
         steps += admission.prefetch.promote(rows, now_ms)
         wait_lists = len(admission.waiting.lengths)
-        steps += self._admit(admission, steps, now_ms)
+        steps += self._admit(admission, steps, now_ms, {} if ordered else heads_in(heads))
         steps += self._put_back(admission, steps, now_ms)
         steps += self._requeue(admission, steps, now_ms)
         self.gather_s = 0.0 if more else _gather_s(admission, steps)
@@ -220,13 +244,15 @@ class AdmissionControl:
                spent: Mapping[str, bytes]) -> AdmissionReceipt:
         """Store the steps, and assign the admitted jobs with them. A repetition assigns nothing: its plan is stale."""
         unassigned = partial(self._store.apply_admission, epoch, admission.version, acks, steps, spent)
-        queues = Counter(about_of(step.row.about).queue for step in steps if step.line == ADMITTED != step.row.line)
+        admitted = [step for step in steps if step.line == ADMITTED != step.row.line]
+        queues = Counter(about_of(step.row.about).queue for step in admitted)
         if self._assign is None or not queues:
             return self._answered(unassigned)
         self._unanswered = unassigned
         written = self._assign(epoch, RoundWrite(
             admission_changes(admission.version, acks, steps, spent), queues, admission.plan,
-            needs_survey=queues.total() > 1 or bool(admission.serial.waiting or admission.prefetch.keys)))
+            needs_survey=queues.total() > 1 or bool(admission.serial.waiting or admission.prefetch.keys),
+            permits=tuple((step.row.id, step.row.about) for step in admitted if step.place == FREE)))
         self._unanswered = None
         return admission_receipt(steps, written)._replace(ready=0)
 
@@ -240,13 +266,15 @@ class AdmissionControl:
         self._unanswered = None
         return receipt
 
-    def _admit(self, admission: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
+    def _admit(self, admission: Admission, decided: Sequence[AdmissionStep], now_ms: int,
+               known: Mapping[str, tuple[LimitedRow, ...]]) -> list[AdmissionStep]:
         """Decide on the heads of the wait lists with capacity. This round's steps are not stored yet."""
         steps: list[AdmissionStep] = []
         moved = {step.row.id for step in decided}
         joined = _lowest_positions({}, decided)
         for part in _requests(admission.wants(now_ms, self._slots_of(now_ms, at_once=admission.resting))):
-            heads = heads_of(self._store, part)
+            is_known = all(line in known and (jobs <= HEAD_JOBS or len(known[line]) < HEAD_JOBS) for line, jobs in part)
+            heads = [known[line][:jobs] for line, jobs in part] if is_known else heads_of(self._store, part)
             self._keys.load_rows(admission, (row for row in chain(*heads)
                                              if row.line != ADMIT_LATER or row.place <= now_ms), now_ms)
             for (wait_list, jobs), rows in zip(part, heads, strict=True):

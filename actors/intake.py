@@ -232,7 +232,7 @@ class Intake(Component):
         if healed := {token for assigned in ranges if self.healed for token in assigned.tokens.among(self.healed)}:
             self.healed -= healed
             ranges = ranges_of(job for job in TakenJobs(ranges) if job.token not in healed)
-        self._run_jobs(message.session, ranges)
+        self._run_jobs(message.session, ranges, message.permits)
 
     @handles(HealDue)
     def heal(self, _message: HealDue) -> None:
@@ -289,7 +289,8 @@ class Intake(Component):
     def _lacking(self, ranges: Iterable[AssignedRange]) -> list[AssignedRange]:
         return [part for assigned in ranges for part in self._pool.held.lacks(assigned)]
 
-    def _run_jobs(self, session: SessionId, ranges: Iterable[AssignedRange]) -> None:
+    def _run_jobs(self, session: SessionId, ranges: Iterable[AssignedRange],
+                  permits: Iterable[tuple[str, bytes]] = ()) -> None:
         pool = self._pool
         if session != pool.session:
             return  # that session has ended, and its jobs were reassigned
@@ -305,7 +306,10 @@ class Intake(Component):
         if any(assigned.job.body.startswith(SEALED) for assigned in fresh):
             fresh = self._without_encrypted(fresh)
         if any(assigned.job.limited for assigned in fresh):
-            pool.executor.submit(pool.starts.without_limited(fresh))
+            startable = pool.starts.without_limited(fresh)
+            if pool.busy() <= self._capacity.slots:  # a job that waits for a slot may have missed a stop's recall
+                startable += pool.starts.permitted(dict(permits), self.now())
+            pool.executor.submit(startable)
             self._limited.check_permits()
         else:
             pool.executor.submit(fresh)

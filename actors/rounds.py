@@ -146,7 +146,7 @@ class Delivery(Component):
         """Stop fetching jobs for this node, which has lost its session or is stopping."""
         self.session = None
 
-    def deliver(self, receipt: AssignReceipt) -> int:
+    def deliver(self, receipt: AssignReceipt, permits: tuple[tuple[str, bytes], ...] = ()) -> int:
         """Deliver fetched jobs to the local Workers, and return the number assigned to all nodes."""
         count = sum(receipt.assigned.values())
         by_pool: dict[str, list[AssignedRange]] = {}
@@ -154,7 +154,7 @@ class Delivery(Component):
             by_pool.setdefault(self._pool_of.get(assigned.job.queue, ""), []).append(assigned)
         for pool, ranges in by_pool.items():
             if self.session is not None:
-                self._give(pool, Taken(self.session, tuple(ranges)))
+                self._give(pool, Taken(self.session, tuple(ranges), permits))
         if count and not self._assigned:
             self.later(1.0, ReportDue())
         self._assigned += count
@@ -249,20 +249,30 @@ class Rounds(Component):
         """Store changes and assign the jobs that they make ready, in one operation. Another round gets any others."""
         then = NextAction.ROUND  # also without an answer, since no notification announces these jobs
         try:
-            seen = None if write.needs_survey else self.state.presumed()
-            seen = self._note(self._survey(epoch)) if seen is None else seen
-            plan = Plan()
-            if may_assign and self._trusted() and self.now() < self.hours.until_s:
-                expected = seen._replace(ready=Counter(seen.ready) + Counter(write.ready))
-                plan = write.route(without_closed(expected, self.hours.closed), self._plan)
+            plan, others = self._plan_for(epoch, write)
+            if not (may_assign and self._trusted() and self.now() < self.hours.until_s):
+                plan = Plan()
             receipt = self.assigner.assign(epoch, plan._replace(changes=write.changes), self.delivery.session)
-            then = self.state.after_changes(given=self.delivery.deliver(receipt),
-                                            ready=sum(seen.ready.values()) + receipt.written.ready)
+            given = self.delivery.deliver(receipt, write.permits if all(receipt.written.done) else ())
+            if write.ready is not None or self.state.single_node:  # else the next eager plan needs a survey
+                then = self.state.after_changes(given=given, ready=others + receipt.written.ready)
             return receipt.written
         finally:
             if then is NextAction.ROUND:
                 self.state = self.state.begun()
                 self.tell(DISPATCHER, Round())
+
+    def _plan_for(self, epoch: Epoch, write: RoundWrite) -> tuple[Plan, int]:
+        """Return the plan for the time after these changes, and the number of jobs that were ready before."""
+        if write.ready is None:
+            return self.state.ahead if self.state.rests else Plan(), 0
+        seen = None if write.needs_survey else self.state.presumed()
+        if seen is None:
+            seen = self._note(self._survey(epoch))
+            self.state = self.state.prepared(self.delivery.session, self.hours.queues)
+        expected = without_closed(seen._replace(ready=Counter(seen.ready) + Counter(write.ready)), self.hours.closed)
+        plan = self._plan(expected) if write.route is None else write.route(expected, self._plan)
+        return plan, sum(seen.ready.values())
 
     def _survey(self, epoch: Epoch) -> Survey:
         """Read the sessions, and the ready counts of the open queues."""

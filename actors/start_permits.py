@@ -17,8 +17,10 @@ from callboard.core.errors import QueueError
 from callboard.core.execution.runs import EndKind
 from callboard.core.kv.values import ABSENT
 from callboard.core.limits.handover import Handover, PoolKeys, PoolTurns
+from callboard.core.limits.prefetch import key_to_hand_over
 from callboard.core.limits.start_permits import hand_over, return_permit, take_permits, tell_started
 from callboard.core.limits.stored_admission import PREFETCH_TOPIC
+from callboard.core.limits.wait_lists import about_of
 from callboard.core.messages import StartsAnswered
 from callboard.core.records import Completed, OutcomeKind, Step
 
@@ -67,6 +69,18 @@ class StartPermits:
         self._waiting |= {assigned.job.token: assigned for assigned in ranges
                           if assigned.job.limited and assigned.job.step is Step.HANDLE}
         return [assigned for assigned in ranges if assigned.job.token not in self._waiting]
+
+    def permitted(self, key_specs: Mapping[str, bytes], now_s: float) -> list[AssignedRange]:
+        """Return the waiting jobs if the local leader has just admitted them all, so that they need no read."""
+        ids = [assigned.job.id for assigned in self._waiting.values()]
+        if len(key_specs.keys() & ids) < len(ids):  # also if a stale run of one still waits
+            return []
+        for token, (job, _) in self._waiting.items():
+            if (key := key_to_hand_over(key_specs[job.id])) is not None:
+                self._keys.holds(token, key)
+            if serial := about_of(key_specs[job.id]).serial:
+                self._turns.add(job.held, serial, "", now_s)
+        return self.withdraw()
 
     def slots_freed(self) -> bool:
         """Reset the backoff after slots were freed, and return whether a rate-limited job may start now."""

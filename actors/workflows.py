@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
@@ -15,6 +16,8 @@ from callboard.core.durable.sagas import check_now, check_parked
 from callboard.core.kv.kinds import AWAITS, WAKES
 from callboard.core.kv.values import Change, Cursor, Drop, InList
 from callboard.core.leader.check_budget import CheckBudget
+from callboard.core.leader.deferred_acks import DEFER_MS, may_defer
+from callboard.core.leader.dispatch import RoundWrite
 from callboard.core.leader.wakeups import Seen, called, calls_for_parents, early_calls, settled, stays, wake_up
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import holds_of
@@ -26,7 +29,7 @@ from callboard.core.workflows.plan import Root
 from callboard.core.workflows.progress import AGAIN_S, CHECK_ENDED_S, all_to_check, moves_of, plan_of
 from callboard.core.workflows.rerun import fit_for_rerun
 from callboard.core.workflows.reused_ids import drop_earlier_plans
-from callboard.core.workflows.stored_plans import CALLS_MAX, CHECKS_MAX
+from callboard.core.workflows.stored_plans import CALLS_MAX, CHECKS_MAX, flow_changes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence
@@ -85,7 +88,8 @@ class Woken(NamedTuple):
     next_s: float | None = None
 
 
-def wake_parents(store: FlowStore, epoch: Epoch, calls: Sequence[Call], now_ms: int) -> int:
+def wake_parents(store: FlowStore, epoch: Epoch, calls: Sequence[Call], now_ms: int,
+                 assign: Assign | None = None) -> int:
     """Wake the parents of children that have ended, and return how many became ready.
 
     A call is stored only for a parent that is still falling asleep.
@@ -93,7 +97,7 @@ def wake_parents(store: FlowStore, epoch: Epoch, calls: Sequence[Call], now_ms: 
     ready, kept = 0, list[Call]()
     for part in in_parts(calls, CALLS_MAX):
         if meant := {call: some for call, some in _waiters(store, part).items() if some}:
-            woken, again = _wake_waiters(store, epoch, meant, _seen(store, meant, now_ms))
+            woken, again = _wake_waiters(store, epoch, meant, _seen(store, meant, now_ms), assign)
             ready, kept = ready + woken, [*kept, *again]
     if kept:
         store.apply_changes([Change([put_call(call) for call in kept])], epoch)
@@ -114,7 +118,8 @@ def _calls_after_purge(store: FlowStore, epoch: Epoch, found: FlowChanges) -> li
     return [Call(job_id, "") for job_id in parents]
 
 
-def wake(store: FlowStore, epoch: Epoch, entries: Sequence[KvEntry], now_ms: int) -> Woken:
+def wake(store: FlowStore, epoch: Epoch, entries: Sequence[KvEntry], now_ms: int,
+         assign: Assign | None = None) -> Woken:
     """Process the wake-up calls that are due. Store errors propagate."""
     due = [entry for entry in entries if entry.place <= now_ms]
     if not due:
@@ -122,7 +127,7 @@ def wake(store: FlowStore, epoch: Epoch, entries: Sequence[KvEntry], now_ms: int
     calls = {entry: call for entry in due if (call := call_in(entry)) is not None}
     meant = _waiters(store, list(calls.values()))
     seen = _seen(store, meant, now_ms)
-    ready, again = _wake_waiters(store, epoch, meant, seen)
+    ready, again = _wake_waiters(store, epoch, meant, seen, assign)
     store.apply_changes([Change([Drop(WAKES, entry.id) for entry in due if entry not in calls]), *(
         settled(entry, call, seen, again=call in again) for entry, call in calls.items())], epoch)
     return Woken(ready, goes_on=True)
@@ -136,14 +141,18 @@ def _waiters(store: FlowStore, calls: Sequence[Call]) -> dict[Call, list[KvEntry
 
 
 def _wake_waiters(store: FlowStore, epoch: Epoch, meant: Mapping[Call, Sequence[KvEntry]],
-                  seen: Seen) -> tuple[int, list[Call]]:
+                  seen: Seen, assign: Assign | None) -> tuple[int, list[Call]]:
     """Wake the jobs of these entries. Return how many became ready, and the calls that have to be repeated."""
     sleepers = {waiter_of(one): one for some in meant.values() for one in some}
     wakeups = {job_id: change for job_id, one in sleepers.items() if (change := wake_up(one, seen)) is not None}
     ready, refused = 0, set[str]()
     for part in in_parts(list(wakeups)):
-        written = store.apply_changes([wakeups[job_id] for job_id in part], epoch)
-        ready += written.ready
+        changes = [wakeups[job_id] for job_id in part]
+        if assign is not None and [seen.states[job_id] for job_id in part] == [JobState.DELAYED]:
+            written = assign(epoch, RoundWrite(tuple(changes)))
+        else:
+            written = store.apply_changes(changes, epoch)
+            ready += written.ready
         refused.update(job_id for job_id, done in zip(part, written.done, strict=True) if not done)
     return ready, [call for call, some in meant.items() if stays(list(map(waiter_of, some)), refused, seen)]
 
@@ -189,15 +198,26 @@ def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] =
         admission: Admits jobs with keys or tenants, whose changes share the feed.
         checks: Paces the routine checks. Without it, all plans that are due are checked, and no parked saga.
     """
-    found = store.read_feed(epoch, limit, sorted(again), routine=checks is None or checks.allows_plans())
+    return _process(store, epoch, limit, _read(store, epoch, limit, again, admission, checks), admission, checks)
+
+
+def _read(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str], admission: AdmissionControl | None,
+          checks: RoutineChecks | None) -> FlowChanges:
+    return store.read_feed(epoch, limit, sorted(again), routine=checks is None or checks.allows_plans(),
+                           heads=() if admission is None else admission.heads_wanted())
+
+
+def _process(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges, admission: AdmissionControl | None,
+             checks: RoutineChecks | None, *, assign: Assign | None = None) -> Advanced:
+    """Act on what a round has read. With `assign`, the write that makes a single job ready also assigns it."""
     calls = calls_for_parents(found.feed) + _calls_after_purge(store, epoch, found)
-    parents = wake_parents(store, epoch, calls, found.now_ms)  # before the acknowledgement
-    done = _advance_flows(store, epoch, limit, found, checks)
+    parents = wake_parents(store, epoch, calls, found.now_ms, assign)  # before the acknowledgement
+    done = _advance_flows(store, epoch, limit, found, checks, assign)
     # The feed reports these ends in the next round, which covers a leader that fails in between.
-    parents += wake_parents(store, epoch, early_calls(done.ended), found.now_ms)
+    parents += wake_parents(store, epoch, early_calls(done.ended), found.now_ms, assign)
     if boxes := boxes_to_check(found):  # before their ends are acknowledged, and their wake-up requests deleted
         done = done._replace(goes_on=True, logged=check_inboxes(cast("JobStore", store), epoch, boxes)[1])
-    woken = wake(store, epoch, found.calls, found.now_ms)
+    woken = wake(store, epoch, found.calls, found.now_ms, assign)
     done = done._replace(ready=done.ready + parents + woken.ready, goes_on=done.goes_on or woken.goes_on,
                          next_s=woken.next_s)
     if found.saga_ms is not None and checks is not None:
@@ -210,12 +230,12 @@ def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] =
     asked = [one for one in found.feed if one.job_id.startswith(LIMITED)]
     if admission is None or not (asked or admission.is_due(found.now_ms)):
         return done
-    ready, goes_on = admission.advance(epoch, asked, more=found.more, read_ms=found.now_ms)
+    ready, goes_on = admission.advance(epoch, asked, more=found.more, read_ms=found.now_ms, heads=found.heads)
     return done._replace(ready=done.ready + ready, goes_on=done.goes_on or goes_on)
 
 
 def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges,
-                   checks: RoutineChecks | None) -> Advanced:
+                   checks: RoutineChecks | None, assign: Assign | None) -> Advanced:
     if not found.flows:
         return Advanced(0, frozenset(), goes_on=found.more)
     if drop_earlier_plans(store, epoch, found):
@@ -228,12 +248,17 @@ def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowChange
     if found.saga_ms is not None:
         updates, sagas = follow_dependents(store, found.flows, updates)
     check_now(store, sagas, epoch)  # first, in case this leader fails in between: the checks come after both
-    receipt = store.advance_flows(epoch, updates)
+    ready = 0
+    if (assign is not None and [delay_s for move in updates for _, delay_s in move.begin] == [0]
+            and not any(move.retry or move.rerun or move.cancel for move in updates)):
+        assign(epoch, RoundWrite(flow_changes(store, updates)))
+    else:
+        ready = store.advance_flows(epoch, updates).ready
     if checks is not None:
         checks.count(found, updates)
     unfinished = frozenset(move.flow for move in moves if move.check_s == AGAIN_S)
     ended = tuple((move.flow, move.end) for move in moves if move.end is not None)
-    return Advanced(receipt.ready, unfinished, goes_on=True, ended=ended)
+    return Advanced(ready, unfinished, goes_on=True, ended=ended)
 
 
 def _keeping_results(store: FlowStore, found: FlowChanges, moves: Sequence[FlowMove]) -> Sequence[FlowMove]:
@@ -266,6 +291,9 @@ class Flows:
         self._checks = RoutineChecks(parts.clock.boot_s)
         self._gathers_until_s = 0.0
         self._ready = 0
+        self._assign = assign
+        self._concluded: Collection[str] = ()
+        self._defers_until_s = math.inf
 
     def begin(self) -> None:
         """Reset for a new term."""
@@ -285,7 +313,12 @@ class Flows:
         if (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
             return max(left_s, GATHER_S)
         again, self._again = self._again, frozenset()
-        done = advance(self._parts.store, epoch, limit, again, self._admission, self._checks)
+        found = _read(self._parts.store, epoch, limit, again, self._admission, self._checks)
+        if not again and (left_s := self._defer_s(found)) > 0:
+            return max(left_s, GATHER_S)
+        self._defers_until_s = math.inf
+        done = _process(self._parts.store, epoch, limit, found, self._admission, self._checks, assign=self._assign)
+        self._concluded = {call.box for call in early_calls(done.ended)}  # their parents are awake
         self._again, self._ready = done.again, done.ready
         self._gathers_until_s, self._admission.gather_s = self._parts.clock.boot_s() + self._admission.gather_s, 0.0
         for flow, end in done.ended:
@@ -296,3 +329,13 @@ class Flows:
             self._parts.emit(DISPATCHER, event, **fields)
         next_s = min(one for one in (self._admission.next_s, done.next_s, POLL_S) if one is not None)
         return 0.0 if done.goes_on else next_s
+
+    def _defer_s(self, found: FlowChanges) -> float:
+        """Return for how long these changes may wait for others; see `core/leader/deferred_acks.py`."""
+        ends = (one for one in found.feed if one.job_id.startswith(LIMITED))
+        if (not may_defer(found, self._concluded) or boxes_to_check(found)
+                or not self._admission.can_wait(ends, found.now_ms, found.now_ms + DEFER_MS)):
+            return 0.0
+        now_s = self._parts.clock.boot_s()
+        self._defers_until_s = min(self._defers_until_s, now_s + DEFER_MS / 1000)
+        return self._defers_until_s - now_s

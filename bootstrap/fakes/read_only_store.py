@@ -14,7 +14,7 @@ from callboard.core.execution.run_entries import undone_id
 from callboard.core.execution.steps import ADDED, OURS, steps_of
 from callboard.core.former_names import former_methods
 from callboard.core.kv.kinds import DATA, EVENT, INBOX, OF_A_JOB, REPLACING, SAGA, STATE, STEP, UNDO, WAKES
-from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, KvEntry, Put, Scan, Sweep, WriteResult
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, KvEntry, Put, Scan, Sweep, Waiters, WriteResult
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState, PushReceipt
 from callboard.core.storage.tags import TAG, TAGGED
@@ -86,6 +86,8 @@ class KvOverlay:
                                             for ask, entries in zip(asks, found.entries, strict=True)))
 
     def _with_held(self, ask: Ask, stored: tuple[KvEntry, ...], now_ms: int) -> tuple[KvEntry, ...]:
+        if isinstance(ask, Waiters):
+            return stored
         entries = [entry for entry in stored if (ask.kind, entry.id) not in self._held]
         held = [entry for (kind, _), entry in tuple(self._held.items()) if kind == ask.kind and entry is not None]
         if isinstance(ask, ByIds):

@@ -82,7 +82,25 @@ class Scan(NamedTuple):
     prefix: str = ""
 
 
-Ask = ByIds | InList | Scan
+class Waiters(NamedTuple):
+    """A query for the first jobs of a wait list, as entries whose data is their key spec.
+
+    Attributes:
+        line: The list. "" means the last one that jobs joined in the first `JOINED_MAX` items of the change feed. A
+            store may return nothing for that, since it only saves a `read_wait_lists`.
+    """
+
+    line: str
+    limit: int
+
+    @property
+    def kind(self) -> str:
+        """No kind of entry."""
+        return ""
+
+
+JOINED_MAX: Final = 8
+Ask = ByIds | InList | Scan | Waiters
 
 
 @former_fields({"notes": "entries", "news": "feed"})

@@ -53,15 +53,17 @@ class RoundWrite(NamedTuple):
     """Changes that make jobs ready, to be stored with the assignment of those jobs.
 
     Attributes:
-        ready: The number of those jobs by queue.
+        ready: The number of those jobs by queue; None for one job of an unknown queue, which the eager plan assigns.
         route: Makes the plan, given a survey that includes them, and the usual planner.
         needs_survey: The pools' current capacities matter, even on an idle, single node.
+        permits: The ids and key specs of admitted jobs that may start at once.
     """
 
     changes: tuple[Change, ...]
-    ready: Mapping[str, int]
-    route: Callable[[Survey, Callable[[Survey], Plan]], Plan]
-    needs_survey: bool
+    ready: Mapping[str, int] | None = None
+    route: Callable[[Survey, Callable[[Survey], Plan]], Plan] | None = None
+    needs_survey: bool = False
+    permits: tuple[tuple[str, bytes], ...] = ()
 
 
 class Dispatch(NamedTuple):

@@ -125,6 +125,15 @@ class Admission:
         return bool(self.waiting.any_due(now_ms) or self.waiting.inactive or self._claims.wait_lists
                     or any(self._key_turns(now_ms)) or self._turns(now_ms))
 
+    def frees_nothing(self, job_id: str) -> bool:
+        """Return whether an admitted job counts for no rate, and no other waits for its keys or its turn."""
+        if job_id not in self.plain:
+            return False
+        about = self._inside[job_id]
+        shares = self.waiting.queue_shares.get(about.queue)
+        return not (about.serial in self.serial.waiting or (shares is not None and shares.waiting)
+                    or any(key in self.waiting.of_key or self.prefetch.of(key) for key in about.keys))
+
     @property
     def resting(self) -> bool:
         """True if jobs wait for their queue to become active."""

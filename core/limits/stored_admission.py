@@ -195,6 +195,12 @@ def heads_of(store: WaitListStore, wanted: Sequence[tuple[str, int]]) -> list[tu
             for (wait_list, _), first in zip(wanted, found, strict=True)]
 
 
+def heads_in(found: Iterable[Sequence[KvEntry]]) -> dict[str, tuple[LimitedRow, ...]]:
+    """Return the answers to `Waiters` by wait list. The leader's wake-ups may have reordered the delayed jobs since."""
+    return {head[0].line: tuple(LimitedRow(one.id, one.line, one.place, one.data) for one in head)
+            for head in found if head and head[0].line != ADMIT_LATER}
+
+
 def begun_among(store: KvStore, job_ids: Sequence[str]) -> set[str]:
     """Return those of these jobs that have stored a step, a sleep or a wait. For no ids, the store is not asked."""
     return {entry.id for at in range(0, len(job_ids), _PAGES_MAX)

@@ -38,10 +38,15 @@ class CheckSessionsDue(Message, frozen=True):
 
 @message(64)
 class Taken(Message, frozen=True):
-    """Dispatcher to a Worker: run these jobs, which were assigned and fetched in one call."""
+    """Dispatcher to a Worker: run these jobs, which were assigned and fetched in one call.
+
+    Attributes:
+        permits: The ids and key specs of jobs that the same call admitted, free to start.
+    """
 
     session: SessionId
     hands: tuple[AssignedRange, ...]
+    permits: tuple[tuple[str, bytes], ...] = ()
 
 
 @message(65)

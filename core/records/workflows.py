@@ -4,6 +4,7 @@ from enum import Enum
 from typing import Any, Final, NamedTuple
 
 from callboard.core.former_names import former_fields
+from callboard.core.kv.values import KvEntry
 from callboard.core.records.jobs import JobState
 
 AGAIN_S: Final = 1.0
@@ -50,6 +51,7 @@ class FlowChanges(NamedTuple):
         due_checks: Workflows whose jobs must be compared with their plan.
         calls: Key-value entries that point to sleeping jobs which may need waking, as of the store's time `now_ms`.
         saga_ms: The time of the next saga check, or None.
+        heads: The first jobs of some wait lists, as of the same instant as `feed`.
     """
 
     feed: tuple[JobChange, ...]
@@ -59,6 +61,7 @@ class FlowChanges(NamedTuple):
     calls: tuple[Any, ...] = ()
     now_ms: int = 0
     saga_ms: int | None = None
+    heads: tuple[tuple[KvEntry, ...], ...] = ()
 
 
 class FlowEnd(Enum):

@@ -24,7 +24,7 @@ from callboard.core.storage.job_states import StateReader
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.kv.values import KvEntry
+    from callboard.core.kv.values import KvEntry, Waiters
     from callboard.core.records import Epoch, FlowMove, JobRecord, NewJob, Token
 
 PLAN: Final = "plan"
@@ -50,7 +50,8 @@ class FlowStore(KvStore, StateReader, Protocol):
         """See `OperatorStore.records`, which the store implements."""
         ...
 
-    def read_feed(self, epoch: Epoch, limit: int, also: Sequence[str] = (), *, routine: bool = True) -> FlowChanges:
+    def read_feed(self, epoch: Epoch, limit: int, also: Sequence[str] = (), *, routine: bool = True,
+                  heads: Sequence[Waiters] = ()) -> FlowChanges:
         """Read up to `limit` change-feed entries, their workflows, and the workflows in `also`.
 
         The result also has up to `CHECKS_MAX` workflows that are due for a check, and the first wake-up requests for
@@ -59,8 +60,8 @@ class FlowStore(KvStore, StateReader, Protocol):
         """
         asks = [InList(PLAN, limit=CHECKS_MAX, last=None if routine else URGENT), InList(WAKES, limit=CALLS_MAX),
                 InList(SAGA, limit=1)]
-        found = self.read_entries(asks, epoch, feed_max=limit + 1)
-        due, calls, sagas = found.entries
+        found = self.read_entries([*asks, *heads], epoch, feed_max=limit + 1)
+        due, calls, sagas = found.entries[: len(asks)]
         rows = _rows(self, list(dict.fromkeys([*flows_in(found.feed[:limit]), *also, *(entry.id for entry in due)])),
                      due)
         if (new := sum(row.body is not None for row in rows)) >= NEW_MANY:
@@ -69,7 +70,7 @@ class FlowStore(KvStore, StateReader, Protocol):
             found = self.read_entries([], epoch, feed_max=limit + 1)
         return FlowChanges(found.feed[:limit], rows, len(found.feed) > limit,
                            frozenset(entry.id for entry in due).difference(also), calls, found.now_ms,
-                           sagas[0].place if sagas else None)
+                           sagas[0].place if sagas else None, found.entries[len(asks) :])
 
     def flow(self, flow_id: str) -> FlowRow | None:
         """Return a workflow as the leader last wrote it or as it was pushed, or None if it does not exist."""
@@ -84,8 +85,7 @@ class FlowStore(KvStore, StateReader, Protocol):
 
         A job that is not in the state that an update expects is left unchanged.
         """
-        found = _records(self, [job_id for move in moves for job_id in move.found])
-        written = self.apply_changes([_change(move, found) for move in moves], epoch)
+        written = self.apply_changes(flow_changes(self, moves), epoch)
         return FlowReceipt(sum(written.done), written.ready)
 
     def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *,
@@ -120,6 +120,12 @@ class FlowStore(KvStore, StateReader, Protocol):
         """
         (results,) = self.read_entries([InList(RESULT, step_id)]).entries
         return {entry.place: entry.data for entry in results}
+
+
+def flow_changes(store: FlowStore, moves: Sequence[FlowMove]) -> tuple[Change, ...]:
+    """Return the changes of `FlowStore.advance_flows`."""
+    found = _records(store, [job_id for move in moves for job_id in move.found])
+    return tuple(_change(move, found) for move in moves)
 
 
 def put_plan(flow: str, plan: bytes, check_ms: int, *, from_now: bool = False) -> Put:

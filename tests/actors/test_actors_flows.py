@@ -28,13 +28,6 @@ def leader_that_made(ready, rounds):
                            _rounds=SimpleNamespace(state=Dispatch()), _notifications=7, _answered=None)
 
 
-@pytest.mark.parametrize(("ready", "at_once"), [(1, True), (2, False)])
-def test_jobs_are_assigned_ahead_of_their_notification_and_a_single_one_without_a_survey(ready, at_once):
-    rounds = []
-    Dispatcher.flows_due(leader_that_made(ready, rounds), FlowsDue())
-    assert rounds == [{"at_once": at_once}]
-
-
 @pytest.mark.parametrize("newer", [0, 1])
 def test_a_notification_needs_a_round_only_if_it_is_newer_than_that_one(newer):
     rounds = []

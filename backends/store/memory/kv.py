@@ -19,9 +19,11 @@ from callboard.core.kv.rules import (
     started_parents,
     writes_of,
 )
-from callboard.core.kv.values import AckChanges, Found, KvEntry, WriteResult
+from callboard.core.kv.values import ABSENT, JOINED_MAX, AckChanges, Found, KvEntry, Waiters, WriteResult
 from callboard.core.leader.direct_dispatch import may_dispatch_child
+from callboard.core.limits.wait_lists import unpack_joined
 from callboard.core.records import JobState
+from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.placement import Spot
 
@@ -49,7 +51,8 @@ class KvOperations(MemoryBase):
             if epoch is not None:
                 table.fenced(epoch)
             feed = tuple(map(as_read, islice(table.feed.values(), feed_max)))
-            entries = tuple(table.entries.find(ask, now_ms) for ask in asks)
+            entries = tuple(_waiters(table, ask) if isinstance(ask, Waiters) else table.entries.find(ask, now_ms)
+                            for ask in asks)
             return Found(now_ms, entries, feed, table.entries.lengths(lengths_of), cursor_after(asks, entries))
 
     def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
@@ -101,6 +104,13 @@ class KvOperations(MemoryBase):
                 table.move(row, move.event, facts.now_ms, delay_s=delay_of(move, facts.now_ms), error=move.error,
                            ordered=Spot(move.line, move.place))
         return sum(row.state is JobState.READY for row in rows)
+
+
+def _waiters(table: Table, ask: Waiters) -> tuple[KvEntry, ...]:
+    joined = [new.wait_list for one in islice(table.feed.values(), JOINED_MAX)
+              if one.job_id == LIMITED and (new := unpack_joined(one.data))]
+    return tuple(KvEntry(row.job.id, ABSENT, line, row.place, row.job.gate or b"")
+                 for line in ([ask.line] if ask.line else joined[-1:]) for row in table.first_of(line, ask.limit))
 
 
 def _facts(table: Table, changes: Sequence[Change], now_ms: int) -> Facts:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
 from callboard.core.kv.rules import check, jobs_with_entries
-from callboard.core.kv.values import AckChanges, ByIds, Drop, Found, KvEntry, Scan, Sweep, WriteResult
+from callboard.core.kv.values import AckChanges, ByIds, Drop, Found, KvEntry, Scan, Sweep, Waiters, WriteResult
 from callboard.core.leader.direct_dispatch import may_dispatch_child
 from callboard.core.records import JobChange, JobState
 from callboard.core.storage.assignments import parts_of
@@ -67,6 +67,8 @@ def write_result(answer: Sequence[Any]) -> WriteResult:
 
 
 def _ask(ask: Ask) -> tuple[object, ...]:
+    if isinstance(ask, Waiters):
+        return ask.kind, *ask
     if isinstance(ask, ByIds):
         return ask.kind, list(dict.fromkeys(ask.ids))
     if isinstance(ask, Scan):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from itertools import compress
+from itertools import compress, islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.backends.store import refusals
@@ -22,7 +22,19 @@ from callboard.core.kv.rules import (
     started_parents,
     writes_of,
 )
-from callboard.core.kv.values import ABSENT, NUMBER_MAX, AckChanges, ByIds, Found, InList, KvEntry, Scan, WriteResult
+from callboard.core.kv.values import (
+    ABSENT,
+    JOINED_MAX,
+    NUMBER_MAX,
+    AckChanges,
+    ByIds,
+    Found,
+    InList,
+    KvEntry,
+    Scan,
+    Waiters,
+    WriteResult,
+)
 from callboard.core.leader.direct_dispatch import may_dispatch_child
 from callboard.core.lifecycle import RETRIES, Due, Event, due_ms, meant
 from callboard.core.records import JobChange, JobState, Step
@@ -31,7 +43,7 @@ from callboard.core.storage.placement import Spot, rank
 from callboard.core.storage.wait_lists import state_in
 
 from .changes import Changes
-from .columns import new_version, storable
+from .columns import id_in, new_version, storable
 from .dialect import ReadOnlyTransaction
 from .job_locks import ANYWHERE, by_id, names_of, states_of
 from .job_row import HAS_ENTRIES
@@ -100,6 +112,10 @@ class KvPart(Part):
             dict(rows.get(lengths, ())), cursor_after(asks, entries))
 
     def _call_for(self, ask: Ask) -> Call:
+        if isinstance(ask, Waiters):
+            if ask.line or "feed.joiners" not in self._dialect.statements:
+                return "feed.waiters", ask.line, ask.limit
+            return "feed.joiners", JOINED_MAX, ask.limit
         if isinstance(ask, ByIds):
             return "kv.by_ids", ask.kind, self._dialect.array(list(dict.fromkeys(ask.ids)))
         if isinstance(ask, Scan):
@@ -169,6 +185,10 @@ class KvPart(Part):
 
 def _entries(ask: Ask, rows: Iterable[tuple[Any, ...]], now_ms: int) -> tuple[KvEntry, ...]:
     """Convert rows to entries. Those not yet due are dropped here, as the store's time arrives in the same reply."""
+    if isinstance(ask, Waiters):
+        return tuple(islice((KvEntry(id_in(batch_id, jobs, at), ABSENT, line, position, bytes(gate or b""))
+                             for batch_id, jobs, first, till, line, position, gate in rows
+                             for at in range(first, till)), ask.limit))
     last = now_ms if isinstance(ask, InList) and ask.last is None else NUMBER_MAX
     return tuple(KvEntry(entry_id, version, list_name, position, bytes(data))
                  for entry_id, version, list_name, position, data in rows

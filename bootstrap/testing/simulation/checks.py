@@ -396,11 +396,13 @@ def _assigned(checks: Checks, old: Seen | None, new: Seen, _about: Any, newest: 
     return old.state is S.READY and new.state in HELD and fresh and _kept(old, new) and not new.started
 
 
-def _admitted_or_assigned(checks: Checks, old: Seen | None, new: Seen, *more: Any) -> bool:
-    if old is None or new.state not in HELD:
-        return _admitted(checks, old, new)
-    ready = old._replace(state=S.READY)
-    return (old == ready or _admitted(checks, old, ready)) and _assigned(checks, ready, new, *more)
+def _moved_and_assigned(checks: Checks, old: Seen | None, new: Seen, *more: Any) -> bool:
+    if old is None:
+        return False
+    moved = old._replace(state=S.READY) if new.state in HELD else new
+    rules: tuple[Any, ...] = _admitted, _woken, _advanced
+    return ((old == moved or any(rule(checks, old, moved, *more) for rule in rules))
+            and (new == moved or _assigned(checks, moved, new, *more)))
 
 
 def _taken(_checks: Checks, old: Seen | None, new: Seen, about: Any, *_: Any) -> bool:
@@ -502,5 +504,5 @@ RULES: dict[str, Any] = {
     "push": _pushed, "promote_due": _promoted, "assign": _assigned, "take": _taken, "mark_started": _marked,
     "finish": _finished, "end_session": _released, "close_session": _released, "cancel": _cancelled,
     "pause": _withdrawn, "retry": _retried, "fire_ticks": _written, "add_steps": _written, "advance_flows": _advanced,
-    "apply_admission": _admitted, "apply_changes": _woken, "round": _admitted_or_assigned,
+    "apply_admission": _admitted, "apply_changes": _woken, "round": _moved_and_assigned,
 }

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from admissionkit import limited
+from admissionkit import Leader, limited
 from dispatchkit import dispatches, leave
 
 from callboard.core.errors import StaleEpoch
-from callboard.core.kv.values import Change, Put
-from callboard.core.limits.stored_admission import admission_changes
+from callboard.core.kv.values import Change, Put, Waiters
+from callboard.core.leader.deferred_acks import DEFER_MS, may_defer
+from callboard.core.limits.stored_admission import admission_changes, heads_in
 from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import ADMITTED, AdmissionStep, Assignment, Plan
 from callboard.core.records import JobState as S
@@ -81,3 +82,31 @@ def test_the_leader_still_waits_after_a_round(rig):
         leave(rig, session, most=1)
         rig.store.assign(rig.epoch, admitting(rig, session), session)
         assert rig.push("plain").notified
+
+
+def test_the_heads_of_wait_lists_come_with_the_feed(rig):
+    rig.store.push(limited("a", "b", "c"))
+    rig.store.push(limited("d", keys=("x/y z",)))
+    named, joined, empty = rig.store.read_entries([Waiters(KEY + "k", 2), Waiters("", 2), Waiters(KEY, 2)]).entries
+    assert heads_in([named, empty]) == {KEY + "k": rig.store.first_waiters(KEY + "k", 2)}
+    if joined or rig.place.name in {"memory", "postgresql", "redis"}:
+        assert heads_in([joined]) == {KEY + "x/y z": rig.store.first_waiters(KEY + "x/y z", 2)}
+
+
+def test_a_damaged_feed_item_names_no_wait_list(rig):
+    rig.store.apply_changes([Change(feed_items=[("~", S.WAITING, b"1 1 /\xff\0")])])
+    assert rig.store.read_entries([Waiters("", 2)]).entries == ((),)
+
+
+@pytest.mark.parametrize("ids", ["a", "ab"])
+def test_an_end_is_deferred_only_if_no_job_waits_for_its_key(rig, ids):
+    session, leader = rig.node(), Leader(rig)
+    leader.settle()
+    rig.store.push(limited(*ids))
+    leader.settle()
+    rig.finish(session, rig.run_one(session))
+    found = rig.store.read_feed(rig.epoch, 10)
+    assert may_defer(found, ())
+    assert leader.admission_control.can_wait(found.feed, found.now_ms, found.now_ms + DEFER_MS) is (ids == "a")
+    rig.store.push(limited("c"))
+    assert not may_defer(rig.store.read_feed(rig.epoch, 10), ())

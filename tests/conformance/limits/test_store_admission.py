@@ -418,4 +418,4 @@ def test_an_end_costs_the_leader_three_requests(rig: Rig, leader: Leader, monkey
 
     for name in ("read_entries", "read_wait_lists", "apply_changes", "job_states"):
         count(name)
-    assert (leader.settle(), asked) == (1, ["read_entries", "read_wait_lists", "apply_changes"])
+    assert (leader.settle(), asked) == (1, ["read_entries", "apply_changes"])

@@ -15,3 +15,8 @@ SELECT n, id FROM callboard_news ORDER BY n LIMIT ?
 
 -- name: drop
 DELETE FROM callboard_news WHERE n {ints ?}
+
+-- name: waiters
+SELECT p.id, p.jobs, w.first, w.till, w.line, w.place, p.gate FROM callboard_waits w {by callboard_waits_line}
+{beside callboard_packs p pack = w.pack}
+WHERE w.line = ? ORDER BY w.place, w.pack, w.till LIMIT ?
