@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import threading
+from contextlib import closing
+
 import pytest
 from admissionkit import Leader, limited
 from dispatchkit import dispatches, leave
+from storekit import WAIT_S, claim
 
 from callboard.core.errors import StaleEpoch
 from callboard.core.kv.values import Change, Put, Waiters
@@ -110,3 +114,12 @@ def test_an_end_is_deferred_only_if_no_job_waits_for_its_key(rig, ids):
     assert leader.admission_control.can_wait(found.feed, found.now_ms, found.now_ms + DEFER_MS) is (ids == "a")
     rig.store.push(limited("c"))
     assert not may_defer(rig.store.read_feed(rig.epoch, 10), ())
+
+
+def test_a_former_leader_notifies_its_successor_of_the_feed(rig):
+    former, successor, notified = rig.store, rig.another(), threading.Event()
+    former.begin_term(claim())
+    with closing(former.listen("flows", list)), closing(successor.listen("flows", notified.set)):
+        successor.begin_term(claim(2, "boot-2"))
+        former.apply_changes([Change(feed_items=[("~a", S.COMPLETED, None)])])
+        assert notified.wait(WAIT_S)

@@ -41,3 +41,7 @@ UNION ALL SELECT 'job-' || CASE WHEN p.jobs > 1 THEN {part counted_id} ELSE p.id
 
 -- name: send
 SELECT pg_notify(?1::text, t.topic) FROM unnest(?2::text[]) AS t (topic)
+
+-- For a process that informs the leader of epoch ?3 itself. A later leader either gets this, or begins after the commit.
+-- name: send_to_successor
+SELECT pg_notify(?1::text, ?2::text) FROM callboard_store WHERE one = 1 AND (epoch <> ?3::bigint OR owner <> ?4::text)

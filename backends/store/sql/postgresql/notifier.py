@@ -94,6 +94,10 @@ class PostgresqlNotifier:
         """Notify listeners in this process."""
         self._here.notify(topic)
 
+    def has_listener(self, topic: str) -> bool:
+        """Return whether this process listens to the topic. A forked child has none of its parent's listeners."""
+        return topic in self._here.topics()
+
     def listen_for(self, topic: str, callback: Callable[[str], None]) -> SubscriptionHandle:
         """Subscribe to a topic that starts with `GIVEN`, passing each payload to `callback`."""
         payloads = self._payloads.setdefault(topic, deque())
