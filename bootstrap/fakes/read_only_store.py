@@ -14,7 +14,19 @@ from callboard.core.execution.run_entries import undone_id
 from callboard.core.execution.steps import ADDED, OURS, steps_of
 from callboard.core.former_names import former_methods
 from callboard.core.kv.kinds import DATA, EVENT, INBOX, OF_A_JOB, REPLACING, SAGA, STATE, STEP, UNDO, WAKES
-from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, KvEntry, Put, Scan, Sweep, Waiters, WriteResult
+from callboard.core.kv.values import (
+    ABSENT,
+    ByIds,
+    Change,
+    Drop,
+    Expect,
+    KvEntry,
+    Put,
+    Scan,
+    Sweep,
+    Waiters,
+    WriteResult,
+)
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState, PushReceipt
 from callboard.core.storage.tags import TAG, TAGGED

@@ -18,7 +18,7 @@ def began(bench):
     """The jobs that have started on a node which is known to serve its queue."""
     ids = []
     bench.handler = lambda job: ids.append(job.id)
-    bench.node("n1", lease_ttl_s=30.0, session_ttl_s=30.0, heal_s=0.1)
+    bench.node("n1", lease_ttl_s=30.0, session_ttl_s=30.0)
     bench.push(1)
     bench.wait_completed(1)
     ids.clear()

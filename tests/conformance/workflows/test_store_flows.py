@@ -305,7 +305,7 @@ def test_plain_job_writes_no_feed_item(rig: Rig):
     session = rig.node()
     rig.succeed(session, rig.run_one(session))
     rig.store.cancel("c")
-    assert rig.store.read_feed(rig.epoch, 10)._replace(now_ms=0) == ((), (), False, frozenset(), (), 0, None)
+    assert rig.store.read_feed(rig.epoch, 10)._replace(now_ms=0) == ((), (), False, frozenset(), (), 0, None, ())
 
 
 def test_states_are_returned_for_existing_jobs(rig: Rig):
