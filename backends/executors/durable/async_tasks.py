@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import gc
-from contextvars import Context
+import threading
+import weakref
+from contextvars import Context, copy_context
 from dataclasses import dataclass, field
+from itertools import count
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.durable.call_sites import has_cleanup
 from callboard.backends.executors.durable.run_state import current_step
-from callboard.core.job import is_same_job, of_same_job
+from callboard.core.job import is_same_job, run_ids
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping
@@ -20,6 +23,7 @@ if TYPE_CHECKING:
 Task = asyncio.Task[Any]
 _TICKS_MAX: Final = 100
 """The maximum loop iterations in which the job's tasks can react to one outcome."""
+_UNINDEXED_MAX: Final = 16
 _CONTEXT: Final = attrgetter("_context")
 _SIGNALS: Final = ("asyncio.locks", "asyncio.queues")
 _SOCKET_CALLS: Final = ("receive", "send")
@@ -42,6 +46,35 @@ class Reach:
     signalled: bool = False
 
 
+class _ReadyIndex(threading.local):
+    """Where each run's callbacks end in a loop's ready queue. Without it, hundreds of jobs would each scan all of it.
+
+    The queue only loses its head and grows at its tail, so positions from the last indexed callback stay valid.
+    """
+
+    def __init__(self) -> None:
+        self._last: Callable[[], object] = lambda: None
+        self._length = 0
+        self._ends: dict[int, int] = {}
+
+    def candidates(self, ready: list[asyncio.Handle]) -> list[asyncio.Handle]:
+        """Return a part of the queue that has all callbacks of the current run."""
+        if len(ready) <= _UNINDEXED_MAX:
+            return ready
+        last, tail = self._last(), ready[-_UNINDEXED_MAX:]
+        indexed = len(ready)
+        if isinstance(last, asyncio.Handle) and id(last) in (ids := list(map(id, tail))):  # timers compare by value
+            indexed -= len(tail) - 1 - ids.index(id(last))
+        else:
+            self._last, self._length = weakref.ref(ready[-1]), indexed
+            self._ends = dict(zip(run_ids(map(_CONTEXT, ready)), count(1)))
+        end = self._ends.get(next(run_ids([copy_context()])), 0) - (self._length - indexed)
+        return ready[indexed:] + ready[: max(end, 0)][::-1]
+
+
+_ready_index: Final = _ReadyIndex()
+
+
 async def settle() -> None:
     """Let the tasks of this job run until each of them waits."""
     loop = asyncio.get_running_loop()
@@ -54,7 +87,7 @@ async def settle() -> None:
 def is_settled(loop: asyncio.AbstractEventLoop) -> bool:
     """Return True if it is certain that no other task of this job is ready to run."""
     ready = getattr(loop, "_ready", None)  # uvloop does not show it
-    return ready is not None and not any(map(_is_ours, of_same_job(list(map(_CONTEXT, ready.copy())))))
+    return ready is not None and not any(map(_is_ours, map(_CONTEXT, _ready_index.candidates(list(ready)))))
 
 
 def _is_ours(context: Context) -> bool:
