@@ -239,7 +239,8 @@ class NodeStore(Protocol):
         A job must be running or, to be released, assigned. This works after the session has ended, as long as the token
         is current. It frees capacity, so a waiting leader is notified if jobs are ready. If an operator asked to cancel
         the execution, a job that would run again is cancelled instead. A completed range is equivalent to its jobs'
-        outcomes: the receipt counts and names single jobs.
+        outcomes: the receipt counts and names single jobs. An outcome's state is stored durably with it; over another
+        version of that state, the outcome is stale.
         """
         ...
 
