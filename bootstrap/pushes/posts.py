@@ -52,6 +52,7 @@ def post(store: JobStore, to: str | NewJob, value: object, post_id: str | None) 
     """See `Queue.post`."""
     data = encode_result(value, "the message")
     encode_result([value], "the message", LARGE_MAX_BYTES)  # `take_many` nests it once more
+    to = inboxes.addressee(store, to) if isinstance(to, str) else to
     message = _Post(store, to, data, None if post_id is None else text(post_id, "a message's id"))
     for _ in range(TRIES_MAX):
         if reader := message.attempt():
@@ -67,6 +68,12 @@ def _box_of_reader(job: NewJob) -> str:
         raise InvalidArgument(f"job {job.name!r} can't read a key's inbox with unique= or at_most_once=: a key has one "
                               "reader anyway, which runs again after each wait; leave the option out")
     return inboxes.box_of_key(key)
+
+
+def _check_tenant(head: Head | None, to: str | NewJob) -> None:
+    if head and not isinstance(to, str) and tenant_and_keys(head.key_spec)[0] != tenant_and_keys(to.gate)[0]:
+        raise Conflict(f"the message was not posted: another tenant's job reads the inbox of "
+                       f"{serial_key(to.gate)!r}; make the tenant a part of the key")
 
 
 def _joined(change: Change, more: Change) -> Change:
@@ -92,6 +99,7 @@ class _Post:
         entries, stored, earlier, expired = (*found.entries, (), ())[:4]
         inbox, message_id = Inbox(box, entries), f"{box} {found.now_ms} {self._nonce}"
         head = inbox.head or Head("", first_message=self._nonce)
+        _check_tenant(inbox.head, to)
         if earlier and earlier[0].place > found.now_ms:
             origin = earlier[0].data.decode(errors="replace")
             if inbox.is_of_key or origin == head.first_message:
@@ -126,11 +134,11 @@ class _Post:
 
     def _open(self, inbox: Inbox, job_id: str, state: JobState | None) -> Change:
         """Return the change that makes a job its inbox's reader, unless another one is live."""
-        job = self._addressee(job_id)
+        job = self._live_job(job_id)
         self._box = box = inboxes.box_of(job_id, serial_key(job.gate))
         return Change() if state in LIVE else inbox.open(job_id, None if box == job_id else job_like(job), self._nonce)
 
-    def _addressee(self, job_id: str) -> JobRecord:
+    def _live_job(self, job_id: str) -> JobRecord:
         job = find_job(self._store, job_id) or job_of(self._store, job_id)  # the latter raises NotFound
         if job.name == FLOW_NAME:
             raise InvalidArgument(f"{job_id} is a workflow, which has no inbox: post to one of its jobs", job_id)
@@ -145,9 +153,6 @@ class _Post:
                  message_id: str) -> Change:
         """Return the change that stores the next reader, and pushes it unless the last one is live."""
         box, put = inbox.box, put_job(inbox.box, job)
-        if inbox.head is not None and tenant_and_keys(inbox.head.key_spec)[0] != tenant_and_keys(job.gate)[0]:
-            raise Conflict(f"the message was not posted: another tenant's job reads the inbox of "
-                           f"{serial_key(job.gate)!r}; make the tenant a part of the key")
         change = Change([] if stored and stored[0].data == put.data else [put])
         if state in LIVE:
             return change

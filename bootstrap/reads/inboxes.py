@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 from callboard.core.durable.inbox import Inbox, ask_messages, box_of
 from callboard.core.errors import CodecError, ResultLost
 from callboard.core.execution.result import decode_result
-from callboard.core.kv.kinds import INBOX
-from callboard.core.kv.values import InList
+from callboard.core.kv.kinds import AWAITS, INBOX
+from callboard.core.kv.values import ByIds, InList
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.wait_lists import serial_key
 
@@ -40,13 +40,17 @@ class InboxView:
 def read_inbox(store: KvStore, job: JobRecord, limit: int = 20) -> InboxView:
     """Read a job's inbox. A reader that has a successor has none."""
     box = box_of(job.id, serial_key(job.gate))
-    messages, entries = store.read_entries([ask_messages(box, limit + 1), InList(INBOX, box)]).entries
+    asks = ask_messages(box, limit + 1), InList(INBOX, box), ByIds(AWAITS, [job.id])
+    messages, entries, awaits = store.read_entries(asks).entries
     inbox, is_live = Inbox(box, entries), job.state in LIVE
     if not messages or inbox.head is None or not (is_live or inbox.head.reader == job.id):
         return InboxView()
     count = len(messages) if len(messages) <= limit else max(len(messages), inbox.posted - messages[0].place + 1)
     where = "in its inbox" if is_live else "waiting for the next reader" if inbox.is_of_key else "left over"
     summary = f"{count:,} {'message is' if count == 1 else 'messages are'} {where}"
+    if is_live and inbox.waiter is not None and (missing := inbox.waiter.wake_at - inbox.posted) > 0 and any(
+            one.version == inbox.waiter.awaits_version for one in awaits):  # else that take is over
+        summary += f", of {count + missing:,} that it waits for"
     if inbox.head.idle and is_live and job.token is None:
         summary += f"; its start is delayed, as {inbox.head.idle:,} reader(s) in a row ended without taking one"
     try:

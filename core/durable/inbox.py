@@ -12,6 +12,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
+from callboard.core.durable.children import only_job_of
 from callboard.core.durable.events import Call, put_call
 from callboard.core.errors import CodecError
 from callboard.core.execution.memory import TAKE
@@ -21,6 +22,7 @@ from callboard.core.kv.values import ABSENT, NUMBER_MAX, ByIds, Change, Drop, Ex
 from callboard.core.limits.wait_lists import about_of, is_of_tenant
 from callboard.core.records import JobState
 from callboard.core.scheduling.stored_cron import job_data, job_in
+from callboard.core.storage.ids import CHILD
 from callboard.core.storage.job_states import IDS_MAX
 
 if TYPE_CHECKING:
@@ -28,6 +30,7 @@ if TYPE_CHECKING:
 
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import KvEntry
+    from callboard.core.ports import JobStore
     from callboard.core.records import NewJob
 
 MESSAGES_MAX: Final = 10_000
@@ -90,6 +93,11 @@ def box_in(job_id: str) -> str:
 def box_of(job_id: str, key: str | None) -> str:
     """Return the box from which a job with this serial key takes."""
     return box if key and (box := box_of_key(key)) == box_in(job_id) else job_id
+
+
+def addressee(store: JobStore, job_id: str) -> str:
+    """Return the job that an id means. A child's id is that of the workflow that wraps it."""
+    return only if job_id.startswith(CHILD) and store.job_states([only := only_job_of(job_id)]) else job_id
 
 
 def reader_id(box: str, seed: str) -> str:

@@ -323,6 +323,7 @@ class Scheduler:
 
     def _sort(self, turns: Sequence[_Turn]) -> None:
         for turn in turns:
+            turn.wait.is_beside_step = bool(self._steps)
             if (rank := self._waits.rank(turn.wait)) is None:
                 turn.is_live = True
                 self._waiting.append(turn)

@@ -48,7 +48,7 @@ class RunInbox:
         current: The last take that had no stored outcome.
         last_taken: The name of the last take that got its outcome in this run.
         is_lively: True if that one got its messages within `_LIVELY_MS`.
-        is_caught_up: True if the last read had to wait for them, so that another would find nothing yet.
+        is_caught_up: True if the last read had to wait for them and got all, so that another would find nothing yet.
     """
 
     def __init__(self, state: RunState) -> None:
@@ -116,6 +116,8 @@ class RunInbox:
 
     def complete(self, *, returned: bool) -> None:
         """Store the return of a cancelled take's messages, and that a successor is to follow."""
+        if self.current is not None:
+            self.current.cancel()  # the job has left it pending, and its task may not have seen that yet
         self._memory.write()
         while self.continues and returned:
             self.read(0)
@@ -175,9 +177,11 @@ class Take(Checkpoint):
     def rank(self, seen: Seen) -> Rank | None:
         """See `Wait`."""
         if self.has_outcome:
-            return self.done_rank()
+            return 0, 0  # its messages have left the inbox, so it must not lose a race in a replay
+        if self._ends_run and not self.is_beside_step:
+            return None
         arrived = (posted_ms(self._inbox.messages[self._count - 1]), 0) if self._is_complete else None
-        return None if self._ends_run else min(filter(None, (arrived, super().rank(seen))), default=None)
+        return min(filter(None, (arrived, super().rank(seen))), default=None)
 
     def wait_in_slot(self) -> None:
         """Listen for a moment: in a conversation, a sleep and a replay would take longer than the reply."""
@@ -195,7 +199,7 @@ class Take(Checkpoint):
                     posted.wait(min(left_ms / 1000, _POLL_S))
                     posted.clear()
                     has_waited = True
-                inbox.is_caught_up = has_waited
+                inbox.is_caught_up = has_waited and len(inbox.messages) < _READ_AHEAD
         finally:
             _listeners.release()
 
@@ -228,15 +232,15 @@ class Take(Checkpoint):
         super().take(seen)
 
     def cancel(self) -> None:
-        """Put back the messages of a task that was cancelled while they were being stored."""
+        """Put back the messages that are taken, but that the job has not received."""
         with self._lock:
-            self._is_cancelled = True
-            if self._taken:
-                self._inbox.messages = ()
-                self.memory.add(self.name, b"", *(Put(MAIL, one.id, one.data, one.line, one.place)
-                                                  for one in self._taken))
+            self._is_cancelled, taken, self._taken = True, self._taken, ()
+            if taken:
+                self._inbox.messages, self._inbox.is_caught_up = (), False
+                self.memory.add(self.name, b"", *(Put(MAIL, one.id, one.data, one.line, one.place) for one in taken))
 
     def value(self) -> Any:
         """See `Wait`."""
+        self._taken = ()
         is_missed = self._default and self.memory.knows(memory.MISSED + self.name)
         return self._default[0] if is_missed else decode_result(self.data)

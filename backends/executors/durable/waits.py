@@ -72,11 +72,12 @@ class Wait:
         begins_unread: True if it needs neither the store's time nor any entry to begin.
         reads_clock: True if `review` reads the store's time.
         ends_at_once: True if it is over as it begins, so that the write of its outcome also stores its start.
+        is_beside_step: True while an async step keeps its job from sleeping.
         questions: Its encoded questions, by the names of their events.
     """
 
     prefix = ""
-    begins_unread = reads_clock = ends_at_once = False
+    begins_unread = reads_clock = ends_at_once = is_beside_step = False
     questions: Mapping[str, bytes] = MappingProxyType({})
     _timeout: object = None
 

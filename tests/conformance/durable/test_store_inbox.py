@@ -182,5 +182,7 @@ def test_sweep_starts_a_reader_that_an_older_leader_did_not(engine, rig, monkeyp
     for value in range(2):
         engine.queue.post(batch.bind("a", 1), value)
     assert engine.work(60) == 1
+    engine.queue.post(batch.bind("asleep", 2), 0)
+    assert (engine.work(), len(entries(rig.store)[INBOX])) == (1, 3 + 4), "unused shards have no entry"
     sweep.check(rig.epoch)
     assert engine.work() == 1

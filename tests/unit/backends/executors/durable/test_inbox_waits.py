@@ -14,7 +14,9 @@ from durablekit import as_job, open_lab
 import callboard
 from callboard import current_job, testing
 from callboard.backends.executors.durable import inbox_waits
+from callboard.backends.executors.durable.open_questions import OpenQuestions
 from callboard.backends.executors.durable.run_state import RunState
+from callboard.backends.executors.job_runner import Run
 from callboard.backends.store.encrypted import sealed
 from callboard.core.durable import inbox
 from callboard.core.errors import Conflict, PayloadTooLarge, UsageError
@@ -51,7 +53,7 @@ def test_timeout_is_stored_and_closes_nothing(lab):
 
     assert lab.start(job) == ["asleep"]
     lab.queue.post(lab.id, 1)
-    assert all(part in why(lab, lab.id) for part in ("messages ('some')", "callboard post", "1 message is in its"))
+    assert all(part in why(lab, lab.id) for part in ("messages ('some')", "callboard post", "inbox, of 3 that it"))
     assert (lab.work(9), lab.work(1)) == ([], ["asleep"])
     asyncio.run(lab.queue.apost(lab.id, None))
     testing.drain(lab.queue, check_replay=True)
@@ -72,6 +74,36 @@ def test_take_that_loses_a_race_takes_nothing(lab):
         lab.queue.post(lab.id, value)
         lab.work()
     assert (lab.finish(), lab.did) == (["a", "b"], [])
+
+
+def test_take_that_won_a_race_wins_it_in_the_retry(lab):
+    async def job():
+        take, sleep = map(asyncio.create_task, (current_job().atake("take"), current_job().asleep("sleep", 100)))
+        (winner,), (loser,) = await asyncio.wait([take, sleep], return_when=asyncio.FIRST_COMPLETED)
+        loser.cancel()
+        return lab.do(winner.result(), fails=1)
+
+    lab.start(job)
+    lab.queue.post(lab.id, "in time")
+    lab.clock.advance(200)
+    assert lab.finish() == "in time"
+
+
+def test_message_is_left_over_if_the_job_returns_during_its_take(lab, monkeypatch):
+    complete, taken, returned = inbox_waits.RunInbox.complete, threading.Event(), threading.Event()
+    # As in a worker without hooks, the job completes while its event loop runs.
+    monkeypatch.setattr(Run, "within_hooks", property(lambda _: False, lambda *_: None))
+    # This holds up both the message's delivery and the task's cancel.
+    monkeypatch.setattr(OpenQuestions, "close", lambda *_: (taken.set(), returned.wait(60)))
+    monkeypatch.setattr(inbox_waits.RunInbox, "complete",
+                        lambda *args, **how: returned.is_set() or (complete(*args, **how), returned.set()))
+
+    async def job():
+        lab.did.append(asyncio.create_task(current_job().atake("listener")))
+        await asyncio.to_thread(taken.wait, 60)
+
+    lab.id = lab.queue.post(lab.queue.push(as_job(job).bind()), "a")
+    assert (lab.finish(), lab.queue.inbox(lab.id).messages) == (None, ["a"])
 
 
 @pytest.mark.parametrize("goes_on", [False, True])
@@ -127,10 +159,19 @@ def test_post_refuses_what_cannot_have_an_inbox(lab):
         queue.post(queue.push(job), bytes(64 << 10))
 
 
+def test_child_gets_a_post_to_the_id_that_its_parent_shows(lab):
+    child = as_job(two)
+    lab.start(lambda: current_job().run("child", child.bind()))
+    child_id = lab.queue.steps(lab.id)["child"].child
+    for value in "abc":
+        lab.queue.post(child_id, value)
+    assert (lab.finish(), lab.queue.inbox(child_id).messages) == (["a", "b"], ["c"])
+
+
 def test_another_tenant_neither_posts_nor_takes_by_a_chosen_id(lab):
-    reader = lab.queue.post(as_job(two, serial="k", tenant="a", delay=60).bind(), "private")
+    reader = lab.queue.post(as_job(two, serial="k", tenant="a", delay=60).bind(), "private", id="m")
     with pytest.raises(Conflict, match="another tenant"):
-        lab.queue.post(as_job(two, serial="k", tenant="b").bind(), 1)
+        lab.queue.post(as_job(two, serial="k", tenant="b").bind(), 1, id="m")
     lab.id = lab.queue.push(as_job(two).bind(), id=reader[:-16] + "0" * 16)
     for value in "ab":
         lab.queue.post(lab.id, value)
@@ -232,6 +273,42 @@ def test_busy_job_ends_its_run_between_two_takes_when_its_node_stops(lab, monkey
     for value in "ab":
         lab.queue.post(lab.id, value)
     assert (lab.work() + lab.work(60), lab.finish()) == (["asleep", "completed"], ["a", "b"])
+
+
+def test_take_beside_a_step_gets_its_message_when_its_node_stops(lab, monkeypatch):
+    async def job():
+        await current_job().atake("first")
+        take = asyncio.create_task(current_job().atake("steer"))
+        await asyncio.wait([take, step := asyncio.create_task(current_job().astep("work", asyncio.sleep, 0))],
+                           return_when=asyncio.FIRST_COMPLETED)
+        await step
+        return take.done() and take.result()
+
+    monkeypatch.setattr(inbox_waits, "node_signal", lambda: SimpleNamespace(seen=lambda _: True))
+    lab.start(job)
+    for value in "ab":
+        lab.queue.post(lab.id, value)
+    assert lab.finish() == "b"
+
+
+def test_batch_after_a_burst_wakes_at_its_count(lab, monkeypatch):
+    def burst(_inbox):
+        for value in range(40):  # more than a take reads ahead
+            lab.queue.post(lab.id, value)
+        return True
+
+    def job():
+        two()
+        monkeypatch.setattr(inbox_waits, "node_signal", lambda: None)
+        return current_job().take_many("batch", 40)
+
+    monkeypatch.setattr(inbox_waits, "node_signal", lambda: SimpleNamespace(seen=lambda _: False))
+    monkeypatch.setattr(inbox_waits.RunInbox, "has_spare_slot", burst)
+    monkeypatch.setattr(RunState, "left_s", lambda _: 20)
+    lab.id = lab.queue.post(lab.queue.push(as_job(job).bind()), "first")
+    assert lab.work() == ["asleep"]
+    lab.queue.post(lab.id, 40)
+    assert lab.work() == ["completed"]
 
 
 @pytest.mark.parametrize(("function", "case"), [
