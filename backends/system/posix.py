@@ -136,7 +136,8 @@ def readable(within_s: float | None, *descriptors: int) -> set[int]:
     poll = select.poll()  # `select.select` refuses numbers from 1,024 on
     for descriptor in descriptors:
         poll.register(descriptor, select.POLLIN)
-    return {descriptor for descriptor, _ in poll.poll(None if within_s is None else max(0.0, within_s) * 1_000)}
+    ready = poll.poll(within_s and max(0.0, within_s) * 1_000)
+    return {descriptor for descriptor, _ in ready} if ready else set()
 
 
 def waiting_for(*sources: Source) -> Callable[[], Collection[int]]:
