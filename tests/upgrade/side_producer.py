@@ -46,7 +46,7 @@ def ends(ids: list[str]) -> dict[str, list]:
 
 CALLS = {
     "version": side_app.version, "push": push, "push_many": push_many, "push_workflow": push_workflow, "ends": ends,
-    "send": queue.send, "results": queue.results,
+    "send": queue.send, "results": queue.results, "push_named": client.push_named,
     "state": lambda job_id: queue.job(job_id).state,
     "limit": lambda key, running: client.limit_key(key, running=running),
     "drain": lambda node, draining: client.drain(node, draining=draining),

@@ -75,6 +75,8 @@ def main() -> None:
     assert_type(queue.result(add.push(1), timeout=5), Any)
     assert_type(queue.results([add.push(1)]), list[Any])
     assert_type(queue.job("1").state, str)
+    assert_type(queue.push(add.bind(1), unique=callboard.Unique("sum", replace=True), limit={"gpu": 3}), str)
+    assert_type(queue.query(queue.post("1", "tea"), "cart", timeout=5), Any)
     add.push("1")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
     add.bind(c=1)  # type: ignore[call-arg]  # pyright: ignore[reportCallIssue]
     Resize(5)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
@@ -87,3 +89,4 @@ async def serve(queue: callboard.Queue) -> None:
     assert_type(await queue.apush(fetch.bind("https://example.org")), str)
     result: bytes = await queue.aresult("1", timeout=5)
     print(result)
+    callboard.current_job().publish("cart", await queue.aquery("1", "cart"))
