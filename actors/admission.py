@@ -131,11 +131,11 @@ class AdmissionControl:
         `more` means that further changes wait. `heads` answers `heads_wanted`.
 
         Returns:
-            The number of jobs that became ready without `assign`, and whether another round should follow at once.
+            The number of jobs that became ready, and whether another round should follow at once.
         """
         if self._unanswered is not None:
-            # The first request may have made jobs ready, and no notification announces those.
-            return max(self._answered(self._unanswered).ready, int(self._assign is not None)), True
+            self._answered(self._unanswered)
+            return 0, True
         rows, now_ms = self._rows_of(feed, read_ms)
         self._counter.drop_erased(feed)
         ordered = [one for one in feed if one.job_id == LIMITED and one.state is JobState.RUNNING]
@@ -242,19 +242,16 @@ class AdmissionControl:
 
     def _write(self, admission: Admission, epoch: Epoch, acks: Sequence[int], steps: Sequence[AdmissionStep],
                spent: Mapping[str, bytes]) -> AdmissionReceipt:
-        """Store the steps, and assign the admitted jobs with them. A repetition assigns nothing: its plan is stale."""
-        unassigned = partial(self._store.apply_admission, epoch, admission.version, acks, steps, spent)
+        """Store the steps, and assign the admitted jobs with them. A repetition gets a new plan."""
         admitted = [step for step in steps if step.line == ADMITTED != step.row.line]
-        queues = Counter(about_of(step.row.about).queue for step in admitted)
-        if self._assign is None or not queues:
-            return self._answered(unassigned)
-        self._unanswered = unassigned
-        written = self._assign(epoch, RoundWrite(
-            admission_changes(admission.version, acks, steps, spent), queues, admission.plan,
-            needs_survey=queues.total() > 1 or bool(admission.serial.waiting or admission.prefetch.keys),
-            permits=tuple((step.row.id, step.row.about) for step in admitted if step.place == FREE)))
-        self._unanswered = None
-        return admission_receipt(steps, written)._replace(ready=0)
+        if (assign := self._assign) is None or not admitted:
+            return self._answered(partial(self._store.apply_admission, epoch, admission.version, acks, steps, spent))
+        write = RoundWrite(
+            admission_changes(admission.version, acks, steps, spent),
+            Counter(about_of(step.row.about).queue for step in admitted), admission.plan,
+            needs_survey=len(admitted) > 1 or bool(admission.serial.waiting or admission.prefetch.keys),
+            permits=tuple((step.row.id, step.row.about) for step in admitted if step.place == FREE))
+        return self._answered(lambda: admission_receipt(steps, assign(epoch, write)))
 
     def _answered(self, operation: Callable[[], AdmissionReceipt]) -> AdmissionReceipt:
         """Run an operation, and keep it to be resent unchanged until the store answers.

@@ -253,8 +253,9 @@ class Rounds(Component):
             if not (may_assign and self._trusted() and self.now() < self.hours.until_s):
                 plan = Plan()
             receipt = self.assigner.assign(epoch, plan._replace(changes=write.changes), self.delivery.session)
-            given = self.delivery.deliver(receipt, write.permits if all(receipt.written.done) else ())
-            if write.ready is not None or self.state.single_node:  # else the next eager plan needs a survey
+            is_applied = all(receipt.written.done)  # if not, an unanswered request may have left jobs ready
+            given = self.delivery.deliver(receipt, write.permits if is_applied else ())
+            if is_applied and (write.ready is not None or self.state.single_node):  # else the eager plan is stale
                 then = self.state.after_changes(given=given, ready=others + receipt.written.ready)
             return receipt.written
         finally:

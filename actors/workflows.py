@@ -148,11 +148,11 @@ def _wake_waiters(store: FlowStore, epoch: Epoch, meant: Mapping[Call, Sequence[
     ready, refused = 0, set[str]()
     for part in in_parts(list(wakeups)):
         changes = [wakeups[job_id] for job_id in part]
-        if assign is not None and [seen.states[job_id] for job_id in part] == [JobState.DELAYED]:
+        if assign is not None and any(seen.states[job_id] is JobState.DELAYED for job_id in part):
             written = assign(epoch, RoundWrite(tuple(changes)))
         else:
             written = store.apply_changes(changes, epoch)
-            ready += written.ready
+        ready += written.ready
         refused.update(job_id for job_id, done in zip(part, written.done, strict=True) if not done)
     return ready, [call for call, some in meant.items() if stays(list(map(waiter_of, some)), refused, seen)]
 
@@ -209,7 +209,7 @@ def _read(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str], ad
 
 def _process(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges, admission: AdmissionControl | None,
              checks: RoutineChecks | None, *, assign: Assign | None = None) -> Advanced:
-    """Act on what a round has read. With `assign`, the write that makes a single job ready also assigns it."""
+    """Act on what a round has read. With `assign`, a write that makes jobs ready also assigns them."""
     calls = calls_for_parents(found.feed) + _calls_after_purge(store, epoch, found)
     parents = wake_parents(store, epoch, calls, found.now_ms, assign)  # before the acknowledgement
     done = _advance_flows(store, epoch, limit, found, checks, assign)
@@ -248,10 +248,8 @@ def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowChange
     if found.saga_ms is not None:
         updates, sagas = follow_dependents(store, found.flows, updates)
     check_now(store, sagas, epoch)  # first, in case this leader fails in between: the checks come after both
-    ready = 0
-    if (assign is not None and [delay_s for move in updates for _, delay_s in move.begin] == [0]
-            and not any(move.retry or move.rerun or move.cancel for move in updates)):
-        assign(epoch, RoundWrite(flow_changes(store, updates)))
+    if assign is not None and any(move.begin or move.retry or move.rerun for move in updates):
+        ready = assign(epoch, RoundWrite(flow_changes(store, updates))).ready
     else:
         ready = store.advance_flows(epoch, updates).ready
     if checks is not None:
@@ -290,7 +288,6 @@ class Flows:
         self._admission = AdmissionControl(parts.store, assign=assign)
         self._checks = RoutineChecks(parts.clock.boot_s)
         self._gathers_until_s = 0.0
-        self._ready = 0
         self._assign = assign
         self._concluded: Collection[str] = ()
         self._defers_until_s = math.inf
@@ -298,11 +295,6 @@ class Flows:
     def begin(self) -> None:
         """Reset for a new term."""
         self._admission.begin()
-
-    def made_ready(self) -> int:
-        """Return how many jobs became ready since the last call."""
-        ready, self._ready = self._ready, 0
-        return ready
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """See `AdmissionControl.plan`."""
@@ -319,7 +311,7 @@ class Flows:
         self._defers_until_s = math.inf
         done = _process(self._parts.store, epoch, limit, found, self._admission, self._checks, assign=self._assign)
         self._concluded = {call.box for call in early_calls(done.ended)}  # their parents are awake
-        self._again, self._ready = done.again, done.ready
+        self._again = done.again
         self._gathers_until_s, self._admission.gather_s = self._parts.clock.boot_s() + self._admission.gather_s, 0.0
         for flow, end in done.ended:
             if end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP):

@@ -10,7 +10,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.lifecycle import Event
-    from callboard.core.records import JobChange, JobState, NewJob, Token
+    from callboard.core.records.jobs import JobState, NewJob, Token
+    from callboard.core.records.workflows import JobChange
 
 ABSENT: Final = 0
 """The version of an entry that does not exist."""

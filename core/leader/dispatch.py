@@ -53,7 +53,7 @@ class RoundWrite(NamedTuple):
     """Changes that make jobs ready, to be stored with the assignment of those jobs.
 
     Attributes:
-        ready: The number of those jobs by queue; None for one job of an unknown queue, which the eager plan assigns.
+        ready: The number of those jobs by queue; None if their queues are unknown, so that the eager plan applies.
         route: Makes the plan, given a survey that includes them, and the usual planner.
         needs_survey: The pools' current capacities matter, even on an idle, single node.
         permits: The ids and key specs of admitted jobs that may start at once.

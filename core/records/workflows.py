@@ -4,7 +4,6 @@ from enum import Enum
 from typing import Any, Final, NamedTuple
 
 from callboard.core.former_names import former_fields
-from callboard.core.kv.values import KvEntry
 from callboard.core.records.jobs import JobState
 
 AGAIN_S: Final = 1.0
@@ -61,7 +60,7 @@ class FlowChanges(NamedTuple):
     calls: tuple[Any, ...] = ()
     now_ms: int = 0
     saga_ms: int | None = None
-    heads: tuple[tuple[KvEntry, ...], ...] = ()
+    heads: tuple[tuple[Any, ...], ...] = ()
 
 
 class FlowEnd(Enum):
