@@ -13,7 +13,7 @@ from callboard.core.execution.run_entries import recounted
 from callboard.core.leader.due import DUE_TOPIC, due_soon
 from callboard.core.messages import Finished
 from callboard.core.records import Completed, OutcomeKind, jobs_in, outcomes_in
-from callboard.core.storage.ids import is_member, split_id
+from callboard.core.storage.ids import split_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -65,7 +65,7 @@ class Outbox:
         """Queue outcomes."""
         self._waiting += outcomes
         self._jobs += jobs_in(outcomes)
-        self._may_wait = self._may_wait and all(can_be_buffered(end, self._held) for end in outcomes)
+        self._may_wait = self._may_wait and all(map(frees_nothing, outcomes))
 
     @property
     def recounts(self) -> list[tuple[TakenJob, Callable[[TakenJob], Outcome]]]:
@@ -177,13 +177,11 @@ class Outbox:
         return outcomes_in(self._sending + self._waiting)
 
 
-def can_be_buffered(end: Outcome | Completed, held: Callable[[Token], TakenJob | None]) -> bool:
-    """Return whether this is a completion without a result, for which no limit or workflow waits."""
+def frees_nothing(end: Outcome | Completed) -> bool:
+    """Return whether this is a batched job's completion without a result. Such jobs have no key, limit or workflow."""
     if isinstance(end, Completed):
         return True
-    if end.kind is not OutcomeKind.COMPLETED or end.result is not None or is_member(end.held.id):
-        return False
-    return split_id(end.held.id) is not None or ((job := held(end.held.token)) is not None and not job.limited)
+    return end.kind is OutcomeKind.COMPLETED and end.result is None and split_id(end.held.id) is not None
 
 
 def batch_size(outcomes: Sequence[Outcome | Completed]) -> int:

@@ -12,7 +12,7 @@ from kit import eventually
 from callboard.actors import worker
 from callboard.actors.completion_log import CompletionLog
 from callboard.actors.completions import CompletionBuffer
-from callboard.actors.outbox import can_be_buffered
+from callboard.actors.outbox import frees_nothing
 from callboard.core.execution.held_jobs import HeldJobs
 from callboard.core.execution.meter import Meter
 from callboard.core.execution.runs import ChildEvent, EndKind, RunEnd
@@ -91,8 +91,8 @@ def test_late_dispatch_restarts_no_job_of_a_reconciled_assignment(bench, submitt
 
 
 @pytest.mark.parametrize(("gather_s", "pushed", "reported"),
-                         [(3_600.0, "pack", 0), (0.02, "pack", 2), (3_600.0, "one", 0)])
-def test_completions_are_briefly_coalesced_in_a_backlog(bench, monkeypatch, gather_s, pushed, reported):
+                         [(3_600.0, "pack", 0), (0.02, "pack", 2), (3_600.0, "one", 2)])
+def test_batch_completions_are_briefly_coalesced_in_a_backlog(bench, monkeypatch, gather_s, pushed, reported):
     monkeypatch.setattr(worker, "GATHER_S", gather_s)
     turns, go = threading.Semaphore(2), threading.Event()
     bench.handler = lambda _job: turns.acquire(blocking=False) or go.wait(30)
@@ -105,14 +105,11 @@ def test_completions_are_briefly_coalesced_in_a_backlog(bench, monkeypatch, gath
     bench.wait_completed(20)
 
 
-def test_only_completions_that_no_limit_or_workflow_waits_for_are_buffered():
+def test_only_what_frees_nothing_may_wait():
     plain = RUN.each()[0]
     urgent = [plain._replace(result=b"x"), plain._replace(kind=OutcomeKind.RETRY),
               plain._replace(held=Held(1, "flow~step", Token(1, 1)))]
-    single = plain._replace(held=Held(1, "single", Token(1, 1)))
-    found = [can_be_buffered(end, lambda _: ASSIGNMENT.job) for end in (RUN, plain, single, *urgent)]
-    assert found == [True, True, True, False, False, False]
-    assert not can_be_buffered(single, lambda _: ASSIGNMENT.job._replace(limited=True))
+    assert [frees_nothing(end) for end in (RUN, plain, *urgent)] == [True, True, False, False, False]
 
 
 def settle(*, detail, stale=()):
