@@ -30,15 +30,16 @@ TURNS = {"node.turns"}
 SINGLE = {"producer.push_single", "producer.push_single_ready", "producer.push_single_waiting", "producer.wake_single",
           "producer.leader_waits", "producer.notify", "kv.write_steps"}
 SETTINGS = {"store.own_session", "store.caller_session", "store.set_session", "store.transaction_id"}
+ROUNDS = {"feed.joiners", "notifications.send_to_successor"}
 LACKS = {
     "sqlite": {"notifications.wake", "notifications.missed", "notifications.send", "store.add_caller_counts",
                *POLLED, *WATCHED, *FOLDED, "prune.snapshot", "prune.connections", "prune.drop_counts",
                *KEPT_UP, *COMPLETED, *OVERRIDES, *PAYLOADS, *READ, *TURNS, *SINGLE, "board.heads", *SETTINGS,
-               "store.session"},
+               "store.session", *ROUNDS},
     "postgresql": {"store.set_anchor", "store.claim", "leader.draw_numbers", *MANY, *POLLED, *FOLDED, *READ,
                    "store.session"},
     "mariadb": {"store.set_anchor", "store.claim", "leader.draw_numbers", *MANY, *WATCHED, *KEPT_UP,
-                *COMPLETED, *PAYLOADS, *TURNS, *SINGLE, "board.heads", *SETTINGS},
+                *COMPLETED, *PAYLOADS, *TURNS, *SINGLE, "board.heads", *SETTINGS, *ROUNDS},
 }
 """Statements that only others need."""
 LACKS = {name: lacks | {"notifications.callers", "producer.last_inserted", "producer.inserted_from"}
