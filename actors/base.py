@@ -74,6 +74,7 @@ class Parts:
         has_ended: Returns whether a boot id's node is provably dead (`callboard.core.cluster.process_identity`).
         counted: Receives the store's counts each minute while this node leads. Must not block.
         leads: Receives the epoch of each term that this node begins. Must not block.
+        shares_commits: Returns whether steps have recently queued for this node's commits.
         draw: Returns a random number in [0, 1) for jitter; seeded in simulations.
         epoch: A one-item list with the epoch in which this node leads, for events.
         deposed: A one-item list with the previous leader's boot id; "" if that was this node.
@@ -108,6 +109,7 @@ class Parts:
     has_ended: Callable[[str], bool] = _no_proof
     leads: Callable[[int], None] = _untold
     counted: Callable[[Sequence[QueueCounts]], None] = _untold
+    shares_commits: Callable[[], bool] = bool
     draw: Callable[[], float] = random.random
     epoch: list[int] = field(default_factory=lambda: [0])
     deposed: list[str] = field(default_factory=lambda: [""])

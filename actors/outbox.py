@@ -13,7 +13,7 @@ from callboard.core.execution.run_entries import recounted
 from callboard.core.leader.due import DUE_TOPIC, due_soon
 from callboard.core.messages import Finished
 from callboard.core.records import Completed, OutcomeKind, jobs_in, outcomes_in
-from callboard.core.storage.ids import split_id
+from callboard.core.storage.ids import is_member, split_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -28,6 +28,8 @@ BATCH_MAX_BYTES = 4 << 20
 """Maximum bytes of errors, results and states per store call. A single outcome is always smaller."""
 GATHER_S = 0.02
 """Maximum batching delay of outcomes that unblock nothing, while the pool has enough work."""
+SHARED_GATHER_S = 0.1
+"""The same while steps queue for their node's commits, which each store call of the node delays."""
 RETRY_S = (0.05, 2.0)
 """Initial and maximum backoff before a failed batch is resent."""
 
@@ -61,11 +63,18 @@ class Outbox:
         """Return the number of jobs whose outcomes are unconfirmed."""
         return self._jobs
 
-    def add(self, outcomes: Sequence[Outcome | Completed]) -> None:
-        """Queue outcomes."""
+    def add(self, outcomes: Sequence[Outcome | Completed], *, buffers_singles: bool = False) -> None:
+        """Queue outcomes. With `buffers_singles`, plain completions of single jobs may wait like those of batches."""
         self._waiting += outcomes
         self._jobs += jobs_in(outcomes)
-        self._may_wait = self._may_wait and all(map(frees_nothing, outcomes))
+        self._may_wait = self._may_wait and all(map(self._is_plain if buffers_singles else frees_nothing, outcomes))
+
+    def _is_plain(self, end: Outcome | Completed) -> bool:
+        """Return whether this is a completion without a result, for which no limit or workflow waits."""
+        if isinstance(end, Completed):
+            return True
+        return (end.kind is OutcomeKind.COMPLETED and end.result is None and not is_member(end.held.id)
+                and (job := self._held(end.held.token)) is not None and not job.limited)
 
     @property
     def recounts(self) -> list[tuple[TakenJob, Callable[[TakenJob], Outcome]]]:

@@ -134,7 +134,8 @@ class PoolCapacity(Component):
     def report(self, *, force: bool = False) -> None:
         """Report to the leader if the slots have changed, or the capacity by more than a quarter."""
         pool = self._pool
-        capacity = 0 if pool.stopping else pool.executor.capacity(self.supply.ahead_s)
+        ahead_s = self.supply.wanted_s(shares_commits=self.parts.shares_commits())
+        capacity = 0 if pool.stopping else pool.executor.capacity(ahead_s)
         slots = 0 if pool.stopping else self.slots  # so the store knows, even if the node is killed mid-stop
         last = self._reported
         if not force and last is not None and last.slots == slots and _near(last.capacity, capacity):

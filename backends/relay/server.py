@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import socket
 import threading
+import time
 from contextlib import suppress
 from functools import partial
 from itertools import chain
@@ -29,6 +30,7 @@ STALL_S: Final = 5.0
 COMMIT_STALL_S: Final = 0.25
 """After this wait for another group's commit, which may wait for a lock, a write gets a transaction of its own."""
 GATHER_MAX_S: Final = 0.002
+_RECENT_S: Final = 1.0
 _WRITE_GROUP_MAX: Final = 64
 _READ_GROUP_MAX: Final = 16
 
@@ -48,6 +50,11 @@ class RelayServer:
         self.reads = Lane(pool_size // 2, STALL_S, self._read_group, _READ_GROUP_MAX)
         self._lock = threading.Lock()
         self._sockets: set[socket.socket] = set()
+        self._shared_until_s = 0.0
+
+    def shares_commits(self) -> bool:
+        """Return True if calls have recently shared a commit, and so have waited for each other."""
+        return time.monotonic() < self._shared_until_s
 
     def adopt(self, sock: socket.socket) -> None:
         """Serve an authenticated socket until it closes. Raises RuntimeError if no thread can be started."""
@@ -110,6 +117,7 @@ class RelayServer:
         return (self.reads if name in READS else self.writes).call(call)
 
     def _write_group(self, writes: list[Sequence[Change]]) -> list[WriteResult]:
+        self._shared_until_s = time.monotonic() + _RECENT_S
         return split_written(self._store.apply_changes(list(chain(*writes)), durable=True), writes)
 
     def _read_group(self, reads: list[Sequence[Ask]]) -> list[Found]:

@@ -43,6 +43,11 @@ _PLAIN: Final[dict[type, Callable[[Any], object]]] = {
 """Conversions for subclasses, such as a StrEnum that names a queue."""
 
 
+def _change_fields(change: values.Change) -> list[object]:
+    """Return its fields with lists for the many empty tuples, each of which would cost a call of `_plain`."""
+    return [[] if field == () else field for field in change]
+
+
 def _forms(kind: Any) -> tuple[Callable[[Any], object], Callable[[Any], object]] | None:
     """Return the functions that take a record apart and rebuild it, or None if the class is no record."""
     if issubclass(kind, Enum):
@@ -52,7 +57,7 @@ def _forms(kind: Any) -> tuple[Callable[[Any], object], Callable[[Any], object]]
     if kind is frozenset:
         return list, kind
     if hasattr(kind, "_fields"):
-        return list, partial(tuple[Any, ...].__new__, kind)
+        return _change_fields if kind is values.Change else list, partial(tuple[Any, ...].__new__, kind)
     build: Callable[..., object] = kind
     if is_dataclass(kind):
         names = [field.name for field in fields(kind)]

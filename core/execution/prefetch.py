@@ -16,6 +16,8 @@ T = TypeVar("T")
 
 AHEAD_MAX_S: Final = 0.020
 """The most expected work, in seconds, behind which another job may queue in a child."""
+SHARED_COMMITS_S: Final = 0.25
+"""The least work to prefetch while steps queue for their node's commits."""
 SUPPLY_MAX_S: Final = 1.0
 """The most work that a pool prefetches, in seconds. A more urgent job has to wait behind it."""
 HELD_MAX: Final = 2_000
@@ -154,6 +156,10 @@ class Supply:
             self.ahead_s = min(max(self.ahead_s * _KEPT + self._idle_s, AHEAD_MAX_S), SUPPLY_MAX_S)
         self._wanting = full
         self._idle_s = 0.0
+
+    def wanted_s(self, *, shares_commits: bool) -> float:
+        """Return the work to request. Slots that wait for a commit are not idle, but each refill delays them too."""
+        return max(self.ahead_s, SHARED_COMMITS_S) if shares_commits and self.ahead_s else self.ahead_s
 
     def stuck(self, ended: int, busy: int, slots: int, most: int) -> bool:
         """Return True, and stop prefetching, if jobs wait too long in this pool. Other nodes may have free slots.

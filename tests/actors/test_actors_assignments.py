@@ -12,7 +12,7 @@ from kit import eventually
 from callboard.actors import worker
 from callboard.actors.completion_log import CompletionLog
 from callboard.actors.completions import CompletionBuffer
-from callboard.actors.outbox import frees_nothing
+from callboard.actors.outbox import Outbox, frees_nothing
 from callboard.core.execution.held_jobs import HeldJobs
 from callboard.core.execution.meter import Meter
 from callboard.core.execution.runs import ChildEvent, EndKind, RunEnd
@@ -103,6 +103,34 @@ def test_batch_completions_are_briefly_coalesced_in_a_backlog(bench, monkeypatch
     assert bench.store.counts()[0].completed == reported
     go.set()
     bench.wait_completed(20)
+
+
+@pytest.mark.parametrize(("gather_s", "reported"), [(3_600.0, 0), (0.02, 2)])
+def test_single_completions_are_coalesced_while_steps_share_commits(bench, monkeypatch, gather_s, reported):
+    monkeypatch.setattr(worker, "SHARED_GATHER_S", gather_s)
+    turns, go = threading.Semaphore(2), threading.Event()
+    bench.handler = lambda _job: turns.acquire(blocking=False) or go.wait(30)
+    node = bench.node(slots=1, per_slot=20, **SLOW_BEATS)
+    node._relay = SimpleNamespace(shares_commits=lambda: True, close=lambda: None)
+    bench.push(8)  # less than half of the prefetch
+    eventually(lambda: bench.store.job("j2").started_ms, 10, "a third runs")
+    bench.wait_completed(reported)
+    assert bench.store.counts()[0].completed == reported
+    go.set()
+    bench.wait_completed(8)
+
+
+def test_no_outcome_that_a_reader_limit_or_workflow_waits_for_is_buffered():
+    def may_wait(end, **fields):
+        outbox = Outbox(None, print, held=lambda _: ASSIGNMENT.job._replace(**fields))
+        outbox.add([end], buffers_singles=True)
+        return outbox.may_wait
+
+    single = RUN.each()[0]._replace(held=Held(1, "single", Token(1, 1)))
+    urgent = [single._replace(result=b"x"), single._replace(kind=OutcomeKind.RETRY),
+              single._replace(held=Held(1, "flow~step", Token(1, 1)))]
+    assert [may_wait(end) for end in (RUN, single, *urgent)] == [True, True, False, False, False]
+    assert not may_wait(single, limited=True)
 
 
 def test_only_what_frees_nothing_may_wait():

@@ -48,7 +48,7 @@ def a_held_range_is_started_again(patch):
 
 def runs_are_not_sent(patch):
     add = Outbox.add
-    patch(Outbox, "add", lambda self, ends: add(self, [end for end in ends if not isinstance(end, Completed)]))
+    patch(Outbox, "add", lambda self, ends, **_: add(self, [end for end in ends if not isinstance(end, Completed)]))
 
 
 MUTANTS = (

@@ -102,6 +102,7 @@ class Relay:
 def relay(rig, monkeypatch):
     monkeypatch.setattr(server, "COMMIT_STALL_S", WAIT_S)
     monkeypatch.setattr(server, "STALL_S", WAIT_S)
+    monkeypatch.setattr(server, "_RECENT_S", WAIT_S)
     with ThreadPoolExecutor(JOBS) as threads:
         made = Relay(rig, monkeypatch, threads)
         with closing(made.server), closing(made.store):
@@ -133,6 +134,7 @@ def test_steps_share_a_commit_and_a_stale_run_is_refused_alone(relay):
     jobs[4] = jobs[4]._replace(token=jobs[4].token._replace(epoch=99))
     assert relay.store_steps(jobs) == [True] * 4 + [StaleToken] + [True] * 3
     assert relay.sizes == [2, 2 * (JOBS - 1)]
+    assert relay.server.shares_commits()
     assert read_memory(relay.rig.store, jobs[4].id) == {}
 
 
@@ -197,6 +199,7 @@ def test_blocked_commit_stops_neither_steps_nor_reads(relay):
     relay.server.commits._stall_s = 0
     relay.start(relay.store.apply_changes, claim("a"), durable=True)
     assert relay.store.apply_changes(claim("b"), durable=True).done == (True,)
+    assert not relay.server.shares_commits()
     assert relay.store.job("nobody") is None
 
 

@@ -152,3 +152,10 @@ def test_large_arguments_leave_room_for_one_byte_budget():
     assert learned.room(children=1, slots=10) == HELD_MAX
     learned.weigh(8, 8 << 20)
     assert 8 <= learned.room(children=1, slots=10) <= 9
+
+
+@pytest.mark.parametrize(("ahead_s", "shared_s"), [(0.02, 0.25), (0.5, 0.5), (0.0, 0.0)])
+def test_shared_commits_raise_the_prefetch_unless_the_pool_is_stuck(ahead_s, shared_s):
+    supply = Supply()
+    supply.ahead_s = ahead_s
+    assert (supply.wanted_s(shares_commits=False), supply.wanted_s(shares_commits=True)) == (ahead_s, shared_s)
