@@ -206,11 +206,10 @@ class Admission:
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """Record the survey's backlogs and free slots, and return `KeyPrefetch.plan`."""
         self._ready = survey.ready
-        if self.serial.ids or any(window.jobs for window in self._windows.values()):
-            self.serial.spare = spare_room(survey, self.prefetch.unplanned)
         for queue, window in self._windows.items():
             window.backlog = survey.ready.get(queue, 0) - len(window.jobs)
-            window.spare = self.serial.spare.get(queue, 0)
+        if self.serial.ids:
+            self.serial.spare = spare_room(survey, self.prefetch.unplanned)
         return self.prefetch.plan(survey, decide)
 
     def ended_waiting(self, job_id: str) -> None:

@@ -2,8 +2,6 @@
 
 A new tenant waits behind the whole window, but a narrow window costs the leader a round for every few jobs. So it holds
 as many jobs as the queue finishes in `WINDOW_MS`. If jobs then slow down, the excess returns to the wait lists.
-
-A narrow window itself limits how many jobs finish. So it grows faster at first, as far as a pool would prefetch.
 """
 
 from __future__ import annotations
@@ -15,9 +13,6 @@ AHEAD: Final = 2
 """Minimum window size, in jobs per slot."""
 WINDOW_MS: Final = 200
 WINDOW_MAX: Final = 1_000
-RAMP_FACTOR: Final = 25
-"""Jobs admitted for each that has finished, in a window of up to `RAMP_MAX`."""
-RAMP_MAX: Final = 250
 STUCK_MS: Final = 1_000
 """Time for which the window may be overfull before the excess is taken back."""
 NARROW_MS: Final = 5_000
@@ -34,8 +29,6 @@ class Window:
         """The time at which the excess is taken back; None if there is none."""
         self.backlog = 0
         """A lower bound of the other jobs that were ready in the queue at the last survey."""
-        self.spare = 0
-        """The jobs that a pool would prefetch beyond the ready ones, at the last survey. Many if jobs are brief."""
         self._in_turn = 0  # jobs that kept their rank since the backlog last had its share
         self._last: str | None = None  # the job that went behind the backlog
         self._ends_ms: deque[int] = deque(maxlen=WINDOW_MAX)
@@ -75,9 +68,7 @@ class Window:
         """Return how many more jobs may be admitted; below zero, how many are too many. No slots: it is paused."""
         while self._ends_ms and not 0 <= now_ms - self._ends_ms[0] < WINDOW_MS:
             self._ends_ms.popleft()
-        ended = len(self._ends_ms)
-        size = max(AHEAD * slots, ended, min(RAMP_FACTOR * ended, RAMP_MAX, self.spare))
-        return size - len(self.jobs) if slots else 0
+        return max(AHEAD * slots, len(self._ends_ms)) - len(self.jobs) if slots else 0
 
     def excess(self, slots: int, now_ms: int) -> int:
         """Return how many jobs to take back now, and set the time of the next check."""

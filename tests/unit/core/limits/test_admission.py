@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 from collections import Counter, defaultdict
-from types import SimpleNamespace
 
 import pytest
 
@@ -13,18 +12,7 @@ from callboard.core.limits.admission import ROUND_MAX, Admission
 from callboard.core.limits.key_capacity import KeyCapacity
 from callboard.core.limits.key_spec import KeySpec, Tenant, keys_of, pack_about, tenant_of, unpack_about
 from callboard.core.limits.wait_lists import KEY, RESTS, Joined, first_wait_list
-from callboard.core.records import (
-    ADMITTED,
-    GONE,
-    AdmissionView,
-    JobState,
-    KeyLimit,
-    KeyRow,
-    LimitedRow,
-    PoolReport,
-    PoolView,
-    Survey,
-)
+from callboard.core.records import ADMITTED, GONE, AdmissionView, JobState, KeyLimit, KeyRow, LimitedRow
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 S = JobState
@@ -434,18 +422,6 @@ def test_window_grows_again_once_a_job_with_keys_is_admitted():
     for _ in range(3):
         place.end(*place.running())
     assert len(place.running()) == 40
-
-
-@pytest.mark.parametrize(("capacity", "admitted"), [(5, 10), (65, 60), (2_005, 250)])
-def test_window_opens_at_once_as_far_as_a_pool_prefetches(capacity, admitted):
-    place = Place()
-    place.push(*map(str, range(300)), tenant="a")
-    pool = PoolView(PoolReport("p", (("q", 1),), 5, capacity), 0)
-    place.admission.plan(Survey((SimpleNamespace(draining=False, pools=[pool]),), {}), lambda _: None)
-    place.go_on()
-    assert len(place.running()) == 10, "these jobs may be slower than those that the pool has measured"
-    place.end(*place.running())
-    assert len(place.running()) == admitted
 
 
 # Costs
