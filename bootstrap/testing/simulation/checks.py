@@ -399,9 +399,11 @@ def _assigned(checks: Checks, old: Seen | None, new: Seen, _about: Any, newest: 
 def _moved_and_assigned(checks: Checks, old: Seen | None, new: Seen, *more: Any) -> bool:
     if old is None:
         return False
-    moved = old._replace(state=S.READY) if new.state in HELD else new
+    if old.state is S.READY and new.state in HELD:
+        return _assigned(checks, old, new, *more)
+    moved = new._replace(state=S.READY) if new.state in HELD else new  # the move's rule checks the counters
     rules: tuple[Any, ...] = _admitted, _woken, _advanced
-    return ((old == moved or any(rule(checks, old, moved, *more) for rule in rules))
+    return (any(rule(checks, old, moved, *more) for rule in rules)
             and (new == moved or _assigned(checks, moved, new, *more)))
 
 
