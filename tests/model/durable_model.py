@@ -494,6 +494,7 @@ class Model:
             self.has_race |= job.run.stop == "timeout"  # cleanup that takes so long is killed
             self.interrupt(job, step, name)
         if count > step.fails:
+            job.before = {earlier: names - {name} for earlier, names in job.before.items()}  # F1: that was its error
             job.before[name] = {*job.results, *job.errors, *job.waits, *job.children, *job.compensations}
             job.results[name] = f"{name}#{count}"
             job.run.progressed |= not job.run.stop
