@@ -162,7 +162,9 @@ def write(results: Results, folder: Path) -> None:
 
 def page(results: Results) -> str:
     """The page as Markdown."""
-    parts = ["# Results", "", "## At a glance", "", summary.table(results), "", _SUMMARY_TEXT, "",
+    parts = ["# Results", "", "## At a glance", "", *_origin(results, MAIN), summary.table(results), "",
+             _SUMMARY_TEXT, "", "### Beside DBOS", "", "From the [production loads](#production-loads).",
+             *_origin(results, LOADS), summary.loads_table(results), "",
              "## Method", "", *_about(results), "", "## No-op jobs", "",
              *[f"![{title}](plots/{file}.svg)" for _, file, title, _ in PLOTS[:2]], ""]
     for place, title in PLACES:
@@ -195,7 +197,7 @@ def _mysql(results: Results) -> list[str]:
 
 
 def _real(results: Results) -> list[str]:
-    parts = ["## Keys, tenants, steps and workflows", "", *_REAL_TEXT.splitlines(), ""]
+    parts = ["## Keys, tenants, steps and workflows", "", *_REAL_TEXT.splitlines(), "", *_origin(results, MAIN)]
     for head, columns in _REAL_TABLES:
         parts += [_table(results, "", head, columns), ""]
     shapes = [shape for shape in SHAPES if shape.name in {"plain", "tenants", "keys"}]
@@ -300,9 +302,11 @@ def _own(results: Results) -> list[str]:
 
 
 def _missing(results: Results) -> list[str]:
-    if not results.failures:
+    skipped = {name: "the run was stopped early, or left out its measures" for part in results.parts
+               for name in part["names"] if name in BY_NAME and name not in results.values}
+    if not (reasons := skipped | results.failures):
         return []
-    rows = [[BY_NAME[name].title if name in BY_NAME else name, why] for name, why in results.failures.items()]
+    rows = [[BY_NAME[name].title if name in BY_NAME else name, why] for name, why in reasons.items()]
     return ["## What did not run", "", measure.table(["", "why"], rows), ""]
 
 

@@ -1,4 +1,4 @@
-"""callboard beside the best other Python queue: the first table of RESULTS.md, and the README's figures."""
+"""callboard beside the best other Python queue: the first tables of RESULTS.md, and the README's figures."""
 
 from __future__ import annotations
 
@@ -42,16 +42,31 @@ FIGURES = (
     # The peers store a row for each job, however it was pushed.
     Figure("empty jobs/s, pushed one by one, PostgreSQL", "postgresql", "real plain", peer_measure="drain noop",
            readme=True),
-    Figure("the same, with 100 limit keys", "postgresql", "real keys"),
-    Figure("durable steps/s, PostgreSQL", "postgresql", "real steps", readme=True),
     Figure("jobs/s in chains of three, Redis", "redis", "real chain"),
     Figure("single pushes/s, Redis", "redis", "single push", readme=True),
     Figure("single pushes/s, SQLite", "sqlite", "single push"),
     Figure("single pushes/s, PostgreSQL", "postgresql", "single push"),
     Figure("ms from push to start, idle, Redis", "redis", "idle p50", less=True),
-    Figure("ms for a short child job and its result, PostgreSQL", "postgresql", "real run", less=True),
     Figure("MiB of the workers (PSS), Redis", "redis", "pss", less=True, readme=True),
 )
+LOADS_HEAD = ["on PostgreSQL", "callboard", "DBOS"]
+LOAD_FIGURES = (
+    ("durable steps/s", "load", "backlog steps rate"),
+    ("durable steps/s, with the server 2 ms away", "remote", "backlog steps rate"),
+    ("busy share of 200 slots with async steps, 2 ms away", "fleet", "fleet steps busy"),
+    ("empty jobs/s with 100 limit keys", "load", "backlog keys rate"),
+    ("ms for a short child job and its result", "load", "arrival child ms"),
+    ("messages/s to one job", "load", "inbox 1 rate"),
+    ("ms from a message to a sleeping job's reply", "load", "reply asleep ms"),
+)
+"""Title, the prefix of both contenders' names, and the measure."""
+
+
+def loads_table(results: Results, figures: Iterable[tuple[str, str, str]] = LOAD_FIGURES) -> str:
+    """Return figures of the production loads as a Markdown table."""
+    return measure.table(LOADS_HEAD, [
+        [title, *(_cell(results, f"{prefix}-{who}", name) for who in ("postgresql", "dbos"))]
+        for title, prefix, name in figures])
 
 
 def table(results: Results, figures: Iterable[Figure] = FIGURES) -> str:
@@ -61,11 +76,13 @@ def table(results: Results, figures: Iterable[Figure] = FIGURES) -> str:
 
 
 def update_readme(text: str, results: Results) -> str:
-    """Return the README with its table renewed, or unchanged if the results lack one of its figures."""
+    """Return the README with its tables renewed, except those for which the results lack a figure."""
     figures = [figure for figure in FIGURES if figure.readme]
-    renewed = table(results, figures)
-    start = text.index(f"| {HEAD[0]} |")
-    return text if "| - |" in renewed else text[:start] + renewed + text[text.index("\n\n", start):]
+    for renewed in (table(results, figures), loads_table(results, LOAD_FIGURES[:2])):
+        if "| - |" not in renewed:
+            start = text.index(renewed.partition("\n")[0])
+            text = text[:start] + renewed + text[text.index("\n\n", start):]
+    return text
 
 
 def _ours(results: Results, figure: Figure, executor: str) -> str:

@@ -109,7 +109,7 @@ def test_published_figures_match_the_results():
     results, readme = load(PEERS.parent / "results.json"), (PEERS.parents[1] / "README.md").read_text()
     assert (PEERS.parent / "RESULTS.md").read_text() == report.page(results), "run: make bench ARGS=--report"
     assert summary.table(results, [figure for figure in summary.FIGURES if figure.readme]) in readme
-    assert summary.update_readme(readme, Results()) == readme
+    assert summary.update_readme(readme, results) == summary.update_readme(readme, Results()) == readme
 
 
 def test_summary_names_the_best_python_queue_and_marks_single_measurements():
@@ -198,6 +198,7 @@ def test_results_of_another_machine_stay_in_their_own_section(name, metric, sect
     assert text.startswith(section)
     assert "this section only: second." in text
     assert "| first |" in page
+    assert "| RQ (fork a job) | the run was stopped early" in page
 
 
 def test_latency_delays_a_round_trip():
