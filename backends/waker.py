@@ -13,7 +13,8 @@ class Waker:
 
     def __init__(self) -> None:
         """Create it unsignalled. Raises OSError."""
-        self._lock = threading.Lock()  # else `notify` could write to a closed and reused descriptor
+        # Else `notify` could write to a closed and reused descriptor. A finalizer that prints may enter it again.
+        self._lock = threading.RLock()
         self._signal = WakeSignal()
         self._closed = False
 
@@ -41,5 +42,5 @@ class Waker:
 
     def after_fork(self) -> None:
         """Close the descriptor in a forked child, where no thread waits."""
-        self._lock = threading.Lock()  # the old one may belong to a thread that is not here
+        self._lock = threading.RLock()  # the old one may belong to a thread that is not here
         self.close()

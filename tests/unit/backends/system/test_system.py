@@ -65,6 +65,19 @@ def test_a_file_in_memory_has_no_path(linux):
         os.close(fd)
 
 
+@pytest.mark.timeout(20)
+def test_finalizer_may_notify_during_a_notification(monkeypatch):
+    def notify(_signal):
+        monkeypatch.undo()
+        waker.notify()
+
+    waker = Waker()
+    monkeypatch.setattr(system.WakeSignal, "notify", notify)
+    waker.notify()
+    assert system.readable(10.0, waker.fileno())
+    waker.close()
+
+
 def test_waiting_thread_wakes_once_for_many_notifications():
     waker = Waker()
     try:
