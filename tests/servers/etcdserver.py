@@ -116,14 +116,18 @@ class EtcdServer(Server):
         ]  # fmt: skip
 
     def healthy(self) -> bool:
-        """Return whether it has a leader and answers."""
+        """Return whether it has a leader, and the cluster version without which no member can join."""
         trust = None
         if self.options.tls:
             trust = ssl.create_default_context(cafile=str(self.ca))
             trust.load_cert_chain(self.folder / "client.pem", self.folder / "client.key")
         scheme = "https" if self.options.tls else "http"
-        with urllib.request.urlopen(f"{scheme}://{HOST}:{self.port}/health", timeout=1.0, context=trust) as answer:  # noqa: S310 - an address of ours
-            return b'"true"' in answer.read()
+
+        def get(path: str) -> bytes:
+            with urllib.request.urlopen(f"{scheme}://{HOST}:{self.port}/{path}", timeout=1.0, context=trust) as answer:  # noqa: S310 - an address of ours
+                return answer.read()
+
+        return b'"true"' in get("health") and b"not_decided" not in get("version")
 
     def answers(self) -> bool:
         """Return whether it is ready; its users are made then."""

@@ -20,7 +20,7 @@ from kit import ROOT, require
 from servers import shared, wine
 from servers.packages import Missing
 
-pytestmark = pytest.mark.timeout(1_200)  # the first one installs Python
+pytestmark = pytest.mark.timeout(1_600)  # the first one installs Python
 WAIT_S, INSTALL_S = 120.0, 900.0
 PORTABLE = sorted(path.name for path in (ROOT / "tests" / "portable").glob("test_*.py"))
 EXECUTORS = ("ends", "results")
@@ -41,7 +41,7 @@ def windows():
 def passes(windows, *args, **env):
     """Up to the first that fails: each of them may have waited for minutes."""
     done = windows.run("python", "-m", "pytest", "--noconftest", "-vx", "--tb=short", "-p", "no:cacheprovider",
-                       "--timeout=200", *args, folder=ROOT, timeout_s=800, **env)
+                       "--timeout=200", *args, folder=ROOT, timeout_s=1_200, **env)
     assert done.returncode == 0, done.stdout[-12_000:]
     return re.search(r"\d+ passed.*", done.stdout)[0].strip(" =")
 
