@@ -15,16 +15,11 @@ _ABANDON_S: Final = 0.1
 """The interval at which a waiting call checks whether its job still wants it."""
 
 
-class Stalled(StoreUnavailable):
-    """Raised for a call that was not made, because those before it do not end."""
-
-
 class Call:
-    """One store call, with a lock in place of a `Future`, which would take a sixth of a step's CPU.
+    """One store call, with a lock in place of a `Future`, which takes more CPU.
 
     Attributes:
-        items: The changes or queries that it adds to a group. None if it is made alone.
-        keys: The entries that no other call of its group may name.
+        items: The queries that it adds to a group. None if it is made alone.
         woken: Held until it has an outcome, or its thread is to make the next call.
     """
 
@@ -32,7 +27,6 @@ class Call:
         """Prepare a call that `run` makes alone."""
         self.run, self.is_abandoned = run, is_abandoned
         self.items: Sequence[Any] | None = None
-        self.keys: set[tuple[str, str]] = set()
         self.outcome: Any = None
         self.is_done = False
         self.woken = threading.Lock()
@@ -43,7 +37,7 @@ class Lane:
     """Store calls of one kind, in order of arrival. It has no thread: the first caller of a group makes its call."""
 
     def __init__(self, width: int, stall_s: float, run_group: Callable[[list[Any]], Sequence[Any]] | None = None,
-                 group_max: int = 1, gather_max_s: float = 0.0) -> None:
+                 group_max: int = 1) -> None:
         """Create an empty lane.
 
         Args:
@@ -51,24 +45,20 @@ class Lane:
             stall_s: The time for which a call waits while the store answers no other.
             run_group: Makes one store call of several calls' items, and returns a result for each call.
             group_max: The most calls in a group.
-            gather_max_s: The longest wait for the callers of the last group to come back.
         """
         self._free, self._stall_s = width, stall_s
-        self._run_group, self._group_max, self._gather_max_s = run_group, group_max, gather_max_s
+        self._run_group, self._group_max = run_group, group_max
         self._lock = threading.Lock()
-        self._gathered = threading.Condition(self._lock)
         self.waiting: dict[Call, None] = {}
-        self._expected, self._until_s, self._answered_s = 0, 0.0, 0.0
+        self._answered_s = 0.0
 
     def call(self, call: Call) -> Any:
-        """Return the call's result, or the store's error. Raises Stalled, or ConnectionError if it was abandoned."""
+        """Return the result or the store's error. Raises StoreUnavailable in a stall, ConnectionError if abandoned."""
         with self._lock:
             if is_first := self._free > 0:
                 self._free -= 1
             else:
                 self.waiting[call] = None
-                if len(self.waiting) + 1 == self._expected:
-                    self._gathered.notify()
         if not is_first:
             self._wait(call)
         if not call.is_done:
@@ -86,20 +76,16 @@ class Lane:
                 del self.waiting[call]
             if is_abandoned:
                 raise ConnectionAbortedError
-            raise Stalled(f"job store: the calls of this node's other jobs have had no answer for {self._stall_s:g} s, "
-                          "and take the connections that connections_max allows; nothing was sent")
+            raise StoreUnavailable(
+                f"job store: the calls of this node's other jobs have had no answer for {self._stall_s:g} s, "
+                "and take the connections that connections_max allows; nothing was sent")
 
     def _lead(self, first: Call) -> None:
         group = [first] if first.items is None else self._gather(first)
-        begun_s = time.monotonic()
         outcomes = self._outcomes(group)
-        now_s = time.monotonic()
         with self._lock:
             if not isinstance(outcomes[0], StoreUnavailable):
-                self._answered_s = now_s
-            # Otherwise jobs with short steps would form two groups that take turns, with twice the commits.
-            self._expected = min(self._group_max, (len(group) + len(self.waiting)) * 3 // 4)
-            self._until_s = now_s + min(now_s - begun_s, self._gather_max_s)
+                self._answered_s = time.monotonic()
             if (following := next(iter(self.waiting), None)) is None:
                 self._free += 1
             else:
@@ -110,16 +96,11 @@ class Lane:
             call.woken.release()
 
     def _gather(self, first: Call) -> list[Call]:
-        group, keys = [first], set(first.keys)
         with self._lock:
-            if len(self.waiting) + 1 < self._expected and (left_s := self._until_s - time.monotonic()) > 0:
-                self._gathered.wait(left_s)
-            for call in list(self.waiting):
-                if len(group) < self._group_max and call.items is not None and keys.isdisjoint(call.keys):
-                    del self.waiting[call]
-                    group.append(call)
-                    keys.update(call.keys)
-        return group
+            others = [call for call in self.waiting if call.items is not None][: self._group_max - 1]
+            for call in others:
+                del self.waiting[call]
+        return [first, *others]
 
     def _outcomes(self, group: list[Call]) -> Sequence[Any]:
         try:

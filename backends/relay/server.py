@@ -1,4 +1,7 @@
-"""The node's end of the relay. Each connection of a worker process has a thread, and one call at a time."""
+"""The node's end of the relay. Each connection of a worker process has one call at a time.
+
+A connection has a thread, unless it is for shared commits.
+"""
 
 from __future__ import annotations
 
@@ -12,26 +15,23 @@ from itertools import chain
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.relay.lanes import Call, Lane, Stalled
-from callboard.backends.relay.wire import READS, REQUEST_MAX_BYTES, WRITES, Connection, encode_error, frame
+from callboard.backends.relay.commits import GroupCommit
+from callboard.backends.relay.lanes import Call, Lane
+from callboard.backends.relay.wire import DECLINED, READS, REQUEST_MAX_BYTES, WRITES, Connection, encode_error, frame
 from callboard.backends.system import readable
 from callboard.backends.threads import started
 from callboard.core.errors import CodecError, QueueError, in_words
-from callboard.core.kv.groups import shared_keys, split_found, split_written
+from callboard.core.kv.groups import split_found
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.kv.values import Ask, Change, Found, WriteResult
+    from callboard.core.kv.values import Ask, Found
     from callboard.core.ports import JobStore, Subscription
 
 _LOG: Final = logging.getLogger(__name__)
 STALL_S: Final = 5.0
-COMMIT_STALL_S: Final = 0.25
-"""After this wait for another group's commit, which may wait for a lock, a write gets a transaction of its own."""
-GATHER_MAX_S: Final = 0.002
 _RECENT_S: Final = 1.0
-_WRITE_GROUP_MAX: Final = 64
 _READ_GROUP_MAX: Final = 16
 
 
@@ -45,16 +45,16 @@ class RelayServer:
         """Serve a store that has this many pooled connections. Worker processes do their own encryption."""
         self._store = store
         self._greeting = frame(store.characteristics, [name for name in dir(store) if not name.startswith("_")])
-        self.commits = Lane(1, COMMIT_STALL_S, self._write_group, _WRITE_GROUP_MAX, GATHER_MAX_S)
+        self._commits: GroupCommit | None = None
         self.writes = Lane(pool_size // 2, STALL_S)
         self.reads = Lane(pool_size // 2, STALL_S, self._read_group, _READ_GROUP_MAX)
         self._lock = threading.Lock()
         self._sockets: set[socket.socket] = set()
-        self._shared_until_s = 0.0
+        self._is_closed = False
 
     def shares_commits(self) -> bool:
         """Return True if calls have recently shared a commit, and so have waited for each other."""
-        return time.monotonic() < self._shared_until_s
+        return self._commits is not None and time.monotonic() < self._commits.shared_at_s + _RECENT_S
 
     def adopt(self, sock: socket.socket) -> None:
         """Serve an authenticated socket until it closes. Raises RuntimeError if no thread can be started."""
@@ -68,25 +68,40 @@ class RelayServer:
     def close(self) -> None:
         """End all connections. A thread that is in a store call ends after it."""
         with self._lock:
+            self._is_closed = True
+            if self._commits is not None:
+                self._commits.close()
             for sock in self._sockets:
                 with suppress(OSError):  # its worker process has ended
                     sock.shutdown(socket.SHUT_RDWR)
 
     def _serve(self, connection: Connection) -> None:
         sock = connection.sock
-        topics = _Topics(self._store, sock)
+        topics, is_passed_on = _Topics(self._store, sock), False
         try:
             with suppress(OSError):  # the job was interrupted, or its process has ended
                 sock.sendall(self._greeting)
-                while True:
-                    self._handle(connection.receive(), sock, topics)
+                while (request := connection.receive()) != ("commits",):
+                    self._handle(request, sock, topics)
+                while not (is_passed_on := self._pass_on(connection)):
+                    connection.receive_body()
+                    sock.sendall(DECLINED)
         except Exception as error:  # noqa: BLE001 - the job gets an error too, and other connections go on
             _LOG.warning("a worker process's connection for store calls was closed: %s", in_words(error))
         finally:
             topics.close()
             with self._lock:
                 self._sockets.discard(sock)
-                connection.close()
+                if not is_passed_on:
+                    connection.close()
+
+    def _pass_on(self, connection: Connection) -> bool:
+        """Give a connection to the thread for shared commits. Return False if that can't take it now."""
+        with self._lock, suppress(OSError, RuntimeError):  # out of descriptors or threads: writes commit alone
+            if not self._is_closed:
+                self._commits = self._commits or GroupCommit(self._store)
+                return self._commits.adopt(connection)
+        return False
 
     def _handle(self, request: Any, sock: socket.socket, topics: _Topics) -> None:
         match request:
@@ -110,15 +125,7 @@ class RelayServer:
         call = Call(partial(getattr(self._store, name), *args, **kwargs), partial(readable, 0.0, sock.fileno()))
         if name == "read_entries" and not any((*args[1:], *kwargs.values())):
             call.items = args[0]
-        elif name == "apply_changes" and kwargs["durable"] and args[1] is None and (keys := shared_keys(args[0])):
-            call.items, call.keys = args[0], keys
-            with suppress(Stalled):
-                return self.commits.call(call)
         return (self.reads if name in READS else self.writes).call(call)
-
-    def _write_group(self, writes: list[Sequence[Change]]) -> list[WriteResult]:
-        self._shared_until_s = time.monotonic() + _RECENT_S
-        return split_written(self._store.apply_changes(list(chain(*writes)), durable=True), writes)
 
     def _read_group(self, reads: list[Sequence[Ask]]) -> list[Found]:
         return split_found(self._store.read_entries(list(chain(*reads))), reads)

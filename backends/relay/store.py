@@ -21,6 +21,9 @@ from callboard.backends.relay.wire import (
     REQUEST_MAX_BYTES,
     WRITES,
     Connection,
+    commit_request,
+    decode,
+    decode_commit_reply,
     decode_error,
     frame,
     framed,
@@ -43,7 +46,7 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 SOCKETS_MAX: Final = 64
-"""The most calls that one worker process has in flight."""
+"""The most calls that one worker process has in flight, and likewise shared commits."""
 DIRECT_IDLE_S: Final = 1.0
 _WAIT_S: Final = 30
 """The time limit for a free socket, and for the node to accept a new one."""
@@ -128,6 +131,7 @@ class RelayStore(Composed):
         self._notifier = RelayNotifier(self._connect)
         self.listen, self.notify = self._notifier.listen, self._notifier.notify
         self._sockets = Pool("of this job's node", self._connect, _WAIT_S, SOCKETS_MAX)
+        self._commit_sockets = Pool("of this job's node", self._connect_for_commits, _WAIT_S, SOCKETS_MAX)
         loan: Loan[Connection] = Loan()
         self._sockets.borrow(loan)
         self._sockets.give_back(loan, sound=True)
@@ -152,6 +156,13 @@ class RelayStore(Composed):
     def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
                       durable: bool = False) -> WriteResult:
         """See `JobStore`."""
+        if (durable and epoch is None and _within.get() is not self and (request := commit_request(changes))
+                and (reply := _exchange(self._commit_sockets, request, "apply_changes")) is not None):
+            error, written = decode_commit_reply(reply)
+            if error:
+                raise decode_error(*decode(error))
+            if written is not None:
+                return written
         return cast("WriteResult", self._call("apply_changes", changes, epoch, durable=durable))
 
     def read_wait_lists(self, heads: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
@@ -197,6 +208,7 @@ class RelayStore(Composed):
     def close(self) -> None:
         """Close this process's sockets and connections. Idempotent."""
         self._sockets.close()
+        self._commit_sockets.close()
         self._notifier.close()
         self._direct.close()
 
@@ -204,44 +216,18 @@ class RelayStore(Composed):
         reply = None
         if _within.get() is not self:
             with suppress(Unserialisable):  # the store itself takes such a value, or says what is wrong with it
-                request = frame(name, args, kwargs)
-                reply = self._exchange(request, name) if len(request) <= REQUEST_MAX_BYTES else None
+                reply = _exchange(self._sockets, frame(name, args, kwargs), name)
         if reply is None:
             return self._direct.call(name, *args, **kwargs)
-        error, result = reply
+        error, result = decode(reply)
         if error:
             raise decode_error(*error)
         return result
 
-    def _exchange(self, request: bytes, name: str) -> Any:
-        """Return the node's reply, or None if it can't be reached and nothing was sent."""
-        loan: Loan[Connection] = Loan()
-        reply = None
-        try:
-            connection, _ = self._sockets.borrow(loan)
-            unsent = memoryview(request)
-            while reply is None:
-                try:
-                    while unsent:
-                        unsent = unsent[connection.sock.send(unsent) :]
-                    reply = connection.receive()
-                except TimeoutError as error:
-                    if error.args != ("timed out",):  # raised by a signal handler of the job
-                        raise
-        except OSError as error:
-            if loan.connection is None:
-                return None
-            if isinstance(error, TimeoutError):
-                raise
-            kind = StoreUnavailable if name in READS else WriteOutcomeUnknown
-            raise kind(f"job store: no answer came from this job's node: {error}", cause=error) from error
-        finally:
-            try:
-                self._sockets.give_back(loan, sound=reply is not None)
-            except BaseException:  # an interrupt
-                self._sockets.give_back(loan, sound=False)
-                raise
-        return reply
+    def _connect_for_commits(self) -> Connection:
+        connection = self._connect()
+        connection.sock.sendall(frame("commits"))
+        return connection
 
     def _connect(self) -> Connection:
         connection = Connection(local_sockets.make(socket.SOCK_STREAM), REPLY_MAX_BYTES)
@@ -270,3 +256,36 @@ class RelayStore(Composed):
                 self.characteristics, self._names = characteristics, frozenset(names)
             case _:
                 raise ConnectionRefusedError("it runs another version of callboard: restart it")
+
+
+def _exchange(sockets: Pool[Connection], request: bytes, name: str) -> memoryview | None:
+    """Return the node's reply, or None if nothing was sent: it can't be reached, or the request is too large."""
+    if len(request) > REQUEST_MAX_BYTES:
+        return None
+    loan: Loan[Connection] = Loan()
+    reply = None
+    try:
+        connection, _ = sockets.borrow(loan)
+        unsent = memoryview(request)
+        while reply is None:
+            try:
+                while unsent:
+                    unsent = unsent[connection.sock.send(unsent) :]
+                reply = connection.receive_body()
+            except TimeoutError as error:
+                if error.args != ("timed out",):  # raised by a signal handler of the job
+                    raise
+    except OSError as error:
+        if loan.connection is None:
+            return None
+        if isinstance(error, TimeoutError):
+            raise
+        kind = StoreUnavailable if name in READS else WriteOutcomeUnknown
+        raise kind(f"job store: no answer came from this job's node: {error}", cause=error) from error
+    finally:
+        try:
+            sockets.give_back(loan, sound=reply is not None)
+        except BaseException:  # an interrupt
+            sockets.give_back(loan, sound=False)
+            raise
+    return reply

@@ -9,18 +9,21 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
+import msgspec
 
 from callboard.backends.store.refusals import StoreClosed
 from callboard.core import errors
 from callboard.core.codec import SMALL
 from callboard.core.errors import CodecError, PushOutcomeUnknown, QueueError, StoreError, Unserialisable, in_words
 from callboard.core.kv import values
+from callboard.core.kv.groups import shared_keys
+from callboard.core.kv.values import Change, Drop, Expect, Put, WriteResult
 from callboard.core.lifecycle import Event
-from callboard.core.records import NewJobs, batches, jobs, nodes, operators, wait_lists, workflows
+from callboard.core.records import NewJobs, Token, batches, jobs, nodes, operators, wait_lists, workflows
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
 READS: Final = frozenset({
     "counts", "fence", "in_order", "job", "job_states", "jobs", "read_entries", "read_wait_lists", "records",
@@ -43,11 +46,6 @@ _PLAIN: Final[dict[type, Callable[[Any], object]]] = {
 """Conversions for subclasses, such as a StrEnum that names a queue."""
 
 
-def _change_fields(change: values.Change) -> list[object]:
-    """Return its fields with lists for the many empty tuples, each of which would cost a call of `_plain`."""
-    return [[] if field == () else field for field in change]
-
-
 def _forms(kind: Any) -> tuple[Callable[[Any], object], Callable[[Any], object]] | None:
     """Return the functions that take a record apart and rebuild it, or None if the class is no record."""
     if issubclass(kind, Enum):
@@ -57,7 +55,7 @@ def _forms(kind: Any) -> tuple[Callable[[Any], object], Callable[[Any], object]]
     if kind is frozenset:
         return list, kind
     if hasattr(kind, "_fields"):
-        return _change_fields if kind is values.Change else list, partial(tuple[Any, ...].__new__, kind)
+        return list, partial(tuple[Any, ...].__new__, kind)
     build: Callable[..., object] = kind
     if is_dataclass(kind):
         names = [field.name for field in fields(kind)]
@@ -105,6 +103,15 @@ def frame(*parts: object) -> bytes:
         raise Unserialisable(f"a store call can't pass between a job and its node: {error}", cause=error) from error
 
 
+def decode(body: bytes | memoryview) -> Any:
+    """Decode a frame's body, with tuples for lists. Raises CodecError."""
+    try:
+        return msgpack.unpackb(body, use_list=False, strict_map_key=False, object_hook=_record,
+                               unicode_errors="surrogatepass", max_ext_len=0)
+    except (KeyError, TypeError, ValueError, msgpack.UnpackException) as error:
+        raise CodecError(f"not a frame of the store relay: {type(error).__name__}", cause=error) from error
+
+
 class Connection:
     """One end of a socket between a worker process and its node."""
 
@@ -116,11 +123,15 @@ class Connection:
         self._buffer = bytearray()
 
     def receive(self) -> Any:
-        """Return the next frame, with tuples for lists. After a TimeoutError it may be called again.
+        """Return the next frame, decoded. Raises as `receive_body` and `decode` do."""
+        return decode(self.receive_body())
+
+    def receive_body(self) -> memoryview:
+        """Return the next frame's body. After a TimeoutError or BlockingIOError it may be called again.
 
         Raises:
             OSError: The other end has closed the socket.
-            CodecError: The bytes are no frame, or too many.
+            CodecError: The frame is too large.
         """
         buffer = self._buffer
         while len(buffer) < (end := _HEADER_BYTES + int.from_bytes(buffer[:_HEADER_BYTES])):
@@ -130,11 +141,7 @@ class Connection:
                 raise ConnectionResetError("the socket was closed")
             buffer += data
         self._buffer = buffer[end:]
-        try:
-            return msgpack.unpackb(memoryview(buffer)[_HEADER_BYTES:end], use_list=False, strict_map_key=False,
-                                   object_hook=_record, unicode_errors="surrogatepass", max_ext_len=0)
-        except (KeyError, TypeError, ValueError, msgpack.UnpackException) as error:
-            raise CodecError(f"not a frame of the store relay: {type(error).__name__}", cause=error) from error
+        return memoryview(buffer)[_HEADER_BYTES:end]
 
     def close(self) -> None:
         """Close this process's copy of the socket. Idempotent."""
@@ -157,3 +164,43 @@ def encode_error(error: Exception) -> tuple[object, ...]:
 def decode_error(name: str, message: str, subject: object) -> QueueError:
     """Rebuild an error from `encode_error`."""
     return _ERRORS[name](message, subject)
+
+
+# A connection for shared commits has one form of request and reply, which msgspec encodes and validates in C.
+
+_COMMIT: Final = msgspec.msgpack.Decoder(
+    list[tuple[list[Put], list[Drop], list[Expect], tuple[str, Token] | None, tuple[str, ...], str]])
+decode_commit_reply: Final = msgspec.msgpack.Decoder(tuple[bytes, WriteResult | None]).decode
+"""Return a reply's encoded error and its result. It has neither if the write was declined."""
+DECLINED: Final = framed(msgspec.msgpack.encode((b"", None)))
+
+
+def commit_request(changes: Sequence[Change]) -> bytes | None:
+    """Return the frame of a write, or None if it can't share a commit."""
+    if not shared_keys(changes):
+        return None
+    try:
+        return framed(msgspec.msgpack.encode([
+            ([put for put in one.writes if isinstance(put, Put)],
+             [drop for drop in one.writes if isinstance(drop, Drop)],
+             one.expects, one.run, one.notify, one.owner) for one in changes]))
+    except (TypeError, ValueError, OverflowError):  # the store itself says what is wrong with it
+        return None
+
+
+def decode_commit(body: memoryview) -> list[Change] | None:
+    """Return the changes of a `commit_request`, or None if a value has another type. Raises CodecError."""
+    try:
+        return [Change([*puts, *drops], expects, run=run, notify=notify, owner=owner)
+                for puts, drops, expects, run, notify, owner in _COMMIT.decode(body)]
+    except msgspec.ValidationError:
+        return None
+    except (msgspec.DecodeError, UnicodeError) as error:
+        raise CodecError(f"not a frame of the store relay: {type(error).__name__}", cause=error) from error
+
+
+def commit_reply(outcome: WriteResult | Exception) -> bytes:
+    """Return the frame that answers a `commit_request`."""
+    if isinstance(outcome, Exception):
+        return framed(msgspec.msgpack.encode((frame(*encode_error(outcome))[_HEADER_BYTES:], None)))
+    return framed(msgspec.msgpack.encode((b"", outcome)))

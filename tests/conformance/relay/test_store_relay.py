@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from enum import StrEnum
@@ -14,10 +13,11 @@ from kit import eventually
 from storekit import job
 
 from callboard.backends.executors.durable.step_memory import StepMemory, jobs_come_from
-from callboard.backends.relay import server, wire
+from callboard.backends.relay import commits, server, wire
 from callboard.backends.relay.notifier import RelaySubscription
 from callboard.backends.relay.store import RelayStore
 from callboard.backends.store.sql.kv import KvPart
+from callboard.backends.system import readable
 from callboard.backends.system.common import socket_pair
 from callboard.core.errors import (
     NotFound,
@@ -30,7 +30,7 @@ from callboard.core.errors import (
 from callboard.core.execution.run_entries import put_steps, read_memory, watched_id
 from callboard.core.kv.groups import SHARES_MAX_BYTES
 from callboard.core.kv.kinds import STEP
-from callboard.core.kv.values import ABSENT, ByIds, Change, Expect, Put
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, Put
 from callboard.core.records import JobState, ListHead, NewJobs
 
 WAIT_S = 60
@@ -63,15 +63,16 @@ class Relay:
             self.sizes.append(len(items))
             if len(self.sizes) == 1:
                 assert self.go.wait(WAIT_S)
-            elif self.fault is not None and items[-2].run[0] == f"job-{JOBS - 1}":
+            elif self.fault is not None and any(one.run[0] == f"job-{JOBS - 1}" for one in items[::2]):
                 raise self.fault
             return operation(items, *args, **options)
 
         self.monkeypatch.setattr(self.rig.store, name, call)
 
     def arrived(self):
-        lanes = self.server.commits, self.server.reads, self.server.writes
-        return len(self.sizes) + sum(len(lane.waiting) for lane in lanes)
+        shared = list(self.server._commits._connections) if self.server._commits and self.sizes else []
+        unread = sum(bool(one._buffer or readable(0.0, one.sock.fileno())) for one in shared)
+        return len(self.sizes) + len(self.server.reads.waiting) + len(self.server.writes.waiting) + unread
 
     def start(self, function, *args, **options):
         before, future = self.arrived(), self.threads.submit(function, *args, **options)
@@ -100,7 +101,7 @@ class Relay:
 
 @pytest.fixture
 def relay(rig, monkeypatch):
-    monkeypatch.setattr(server, "COMMIT_STALL_S", WAIT_S)
+    monkeypatch.setattr(commits, "STALL_S", WAIT_S)
     monkeypatch.setattr(server, "STALL_S", WAIT_S)
     monkeypatch.setattr(server, "_RECENT_S", WAIT_S)
     with ThreadPoolExecutor(JOBS) as threads:
@@ -109,6 +110,7 @@ def relay(rig, monkeypatch):
             yield made
             made.go.set()
     eventually(lambda: not made.server._sockets, WAIT_S, "the node's threads have ended")
+    eventually(lambda: not (made.server._commits and made.server._commits._connections), WAIT_S, "all are closed")
 
 
 def claim(entry_id):
@@ -172,15 +174,47 @@ def test_writes_to_one_entry_share_no_commit(relay):
 
 
 @in_memory
-def test_commit_waits_for_the_jobs_that_it_expects(relay):
-    lane = relay.server.commits
+def test_commit_waits_for_the_jobs_of_a_slow_commit(relay, monkeypatch):
+    gather = commits.GroupCommit._gather
+    monkeypatch.setattr(commits, "GATHER_MAX_S", WAIT_S)
+    monkeypatch.setattr(commits.GroupCommit, "_gather", lambda self, replies, _: gather(self, replies, WAIT_S))
     relay.hold_first("apply_changes")
+    writes = [relay.start(relay.store.apply_changes, claim(name), durable=True) for name in "abcd"]
     relay.go.set()
-    lane._expected, lane._until_s = 2, time.monotonic() + WAIT_S
-    first = relay.threads.submit(relay.store.apply_changes, claim("a"), durable=True)
-    eventually(lambda: not lane._free, WAIT_S, "the first has arrived")
-    assert relay.store.apply_changes(claim("b"), durable=True) == first.result()
-    assert relay.sizes == [2]
+    assert all(one.result().done[0] for one in writes)
+    first = relay.threads.submit(relay.store.apply_changes, claim("e"), durable=True)
+    eventually(lambda: relay.server._commits._waiting, WAIT_S, "the first has arrived")
+    assert relay.store.apply_changes(claim("f"), durable=True) == first.result()
+    assert relay.sizes == [1, 3, 2]
+
+
+def test_shared_write_keeps_all_its_fields():
+    change = Change([Put("a", "b", b"c", "d", 5, from_now=True), Put("a", "e", None), Drop("a", "f")],
+                    [Expect("a", "b", 7, unexpired=True)], run=("job", (1, 2)), notify=("topic",), owner="owner")
+    assert wire.decode_commit(wire.commit_request([change])[4:]) == [change]
+    for name in set(Change._fields) - {"writes", "expects", "run", "notify", "owner", "fresh"}:
+        assert wire.commit_request([change._replace(**{name: "x"})]) is None, name
+
+
+@in_memory
+@pytest.mark.parametrize(("sockets_max", "put"), [(0, Put("a", "b", b"c")), (9, Put("a", "b", b"c", from_now=0))],
+                         ids=["no room", "other type"])
+def test_declined_write_is_stored_alone(relay, monkeypatch, sockets_max, put):
+    monkeypatch.setattr(commits, "SOCKETS_MAX", sockets_max)
+    monkeypatch.delattr(commits.GroupCommit, "_commit")
+    assert relay.store.apply_changes([Change([put])], durable=True).done == (True,)
+    assert relay.store.read_entries([ByIds("a", ["b"])]).entries[0][0].data == b"c"
+
+
+@in_memory
+def test_half_sent_write_delays_no_other(relay):
+    request = wire.commit_request(claim("a"))
+    with closing(relay.connect()) as connection:
+        connection.sock.sendall(wire.frame("commits") + request[:9])
+        eventually(lambda: relay.server._commits, WAIT_S, "it has arrived")
+        assert relay.store.apply_changes(claim("b"), durable=True).done == (True,)
+        connection.sock.sendall(request[9:])
+        assert wire.decode_commit_reply(connection.receive_body())[1].done == (True,)
 
 
 @in_memory
@@ -194,13 +228,15 @@ def test_waiting_reads_share_a_call(relay):
 
 
 @in_memory
-def test_blocked_commit_stops_neither_steps_nor_reads(relay):
+def test_blocked_commit_stops_neither_steps_nor_reads(relay, monkeypatch):
     relay.hold_first("apply_changes")
-    relay.server.commits._stall_s = 0
-    relay.start(relay.store.apply_changes, claim("a"), durable=True)
+    monkeypatch.setattr(commits, "STALL_S", 0.01)
+    blocked = relay.start(relay.store.apply_changes, claim("a"), durable=True)
     assert relay.store.apply_changes(claim("b"), durable=True).done == (True,)
     assert not relay.server.shares_commits()
     assert relay.store.job("nobody") is None
+    relay.go.set()
+    assert blocked.result().done == relay.store.apply_changes(claim("c"), durable=True).done == (True,)
 
 
 @in_memory
@@ -212,7 +248,7 @@ def test_waiting_push_is_dropped_after_an_interrupt_or_a_stall(relay, monkeypatc
     relay.hold_first("push")
     first = relay.start(relay.store.push, [job("first")])
     relay.store.job("first")
-    monkeypatch.setattr(relay.store._sockets._idle[-1], "receive", interrupted)
+    monkeypatch.setattr(relay.store._sockets._idle[-1], "receive_body", interrupted)
     with pytest.raises(TimeLimitExceeded):
         relay.store.push([job("interrupted")])
     eventually(lambda: not relay.server.writes.waiting, WAIT_S, "the node has dropped it")
@@ -256,7 +292,8 @@ def test_notifications_pass_both_ways_and_subscriptions_end_with_their_process(r
 
 @in_memory
 @pytest.mark.parametrize("data", [wire.frame("close", (), {}), wire.frame("job", [{0: ["Popen", []]}], {}),
-                                  wire.framed(b"\xc1"), b"\xff" * 4], ids=["operation", "class", "bytes", "length"])
+                                  wire.framed(b"\xc1"), b"\xff" * 4, wire.frame("commits") + wire.framed(b"\xc1")],
+                         ids=["operation", "class", "bytes", "length", "commit"])
 def test_malformed_request_ends_only_its_connection(relay, caplog, data):
     with closing(relay.connect()) as connection:
         connection.sock.sendall(data)
