@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from functools import partial
 from itertools import chain, islice, takewhile
 from typing import TYPE_CHECKING, Final
 
@@ -12,7 +11,7 @@ from callboard.actors.kept_turns import KeptTurns
 from callboard.actors.key_loader import KeyLoader
 from callboard.actors.waiter_counts import WaiterCounter
 from callboard.core.kv.values import Waiters
-from callboard.core.leader.dispatch import RoundWrite
+from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.admission import Admission
 from callboard.core.limits.permits import FREE
@@ -37,10 +36,10 @@ from callboard.core.storage.wait_lists import ADMIT_LATER
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
-    from callboard.core.kv.values import KvEntry
-    from callboard.core.leader.dispatch import Assign
+    from callboard.actors.round_writer import RoundWriter
+    from callboard.core.kv.values import KvEntry, WriteResult
     from callboard.core.ports import JobStore
-    from callboard.core.records import AdmissionReceipt, Epoch, JobChange, Plan, Survey
+    from callboard.core.records import Epoch, JobChange, Plan, Survey
 
 CHECK_S: Final = 60.0
 """Interval between sweeps for key holders that have ended or vanished.
@@ -64,13 +63,12 @@ GATHER_MAX_S: Final = 0.02
 class AdmissionControl:
     """The driver of admission rounds. Used only by the leader's own thread."""
 
-    def __init__(self, store: JobStore, *, prefetches: bool = True, assign: Assign | None = None) -> None:
-        """Start with no state. `prefetches` is passed to `Admission`. Without `assign`, admitted jobs stay ready."""
-        self._assign = assign
+    def __init__(self, store: JobStore, *, prefetches: bool = True) -> None:
+        """Start with no state. `prefetches` is passed to `Admission`."""
         self._store = store
         self._prefetches = prefetches
         self._admission: Admission | None = None
-        self._unanswered: Callable[[], AdmissionReceipt] | None = None
+        self._unanswered: RoundWrite | None = None
         self._doubtful: set[str] = set()
         """Jobs that hold keys but appear not to be running."""
         self._delayed: dict[str, int] = {}
@@ -124,23 +122,23 @@ class AdmissionControl:
         """See `Admission.plan`."""
         return decide(survey) if self._admission is None else self._admission.plan(survey, decide)
 
-    def advance(self, epoch: Epoch, feed: Sequence[JobChange], *, more: bool = False,
-                read_ms: int | None = None, heads: Iterable[Sequence[KvEntry]] = ()) -> tuple[int, bool]:
-        """Process the changes read at store time `read_ms`, and admit jobs. Store errors propagate.
+    def advance(self, writer: RoundWriter, feed: Sequence[JobChange], *, more: bool = False,
+                read_ms: int | None = None, heads: Iterable[Sequence[KvEntry]] = ()) -> bool:
+        """Process the changes read at store time `read_ms`, and commit the round. Store errors propagate.
 
         `more` means that further changes wait. `heads` answers `heads_wanted`.
 
         Returns:
-            The number of jobs that became ready, and whether another round should follow at once.
+            Whether another round should follow at once.
         """
         if self._unanswered is not None:
-            self._answered(self._unanswered)
-            return 0, True
+            self._answered(writer, self._unanswered)
+            return True
         rows, now_ms = self._rows_of(feed, read_ms)
         self._counter.drop_erased(feed)
         ordered = [one for one in feed if one.job_id == LIMITED and one.state is JobState.RUNNING]
         self._is_used |= bool(feed)
-        admission = self._known(epoch, now_ms, reload=bool(ordered))
+        admission = self._known(writer.epoch, now_ms, reload=bool(ordered))
         if unread := [job_id for job_id in admission.prefetch.ids if job_id not in rows]:
             rows |= self._rows(unread)[0]
         admission.prefetch.taken_over(rows.values())
@@ -151,7 +149,8 @@ class AdmissionControl:
         steps += self._stop(admission, _throttled(admission, rows, waiting) | stopped, steps, now_ms)
         steps += [] if steps or more else self._still_delayed(admission, now_ms)
         if steps:  # apply these alone first: a job that restarts just now keeps its keys
-            return self._carry_out(admission, epoch, [*waiting, *ordered] if stopped else waiting, steps), True
+            self._carry_out(admission, writer, [*waiting, *ordered] if stopped else waiting, steps)
+            return True
         self._keys.load_tickets_of(
             admission, (one.job_id.removeprefix(LIMITED) for one in feed if _ended_waiting(one, rows)))
         steps = _steps_for_changes(admission, rows, self._current(feed, rows), now_ms)
@@ -163,17 +162,17 @@ class AdmissionControl:
         steps += self._put_back(admission, steps, now_ms)
         steps += self._requeue(admission, steps, now_ms)
         self.gather_s = 0.0 if more else _gather_s(admission, steps)
-        ready = self._carry_out(admission, epoch, feed, steps)
+        self._carry_out(admission, writer, feed, steps)
         if self._admission is not None and not more:
-            self._clean_up(admission, epoch, now_ms)
+            self._clean_up(admission, writer.epoch, now_ms)
         next_ms = admission.next_ms(now_ms)
         self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
         emptied = len(admission.waiting.lengths) < wait_lists  # an empty list may have used up the turns of others
         if (self._admission is None or self._doubtful or self._delayed or self._keys.unchecked
                 or admission.serial.has_more or self._keys.is_due(admission, now_ms)):
-            return ready, True
+            return True
         enlisted = any(step.line not in {ADMITTED, GONE} for step in steps)
-        return ready, enlisted or ((bool(steps) or emptied) and admission.has_room(now_ms))
+        return enlisted or ((bool(steps) or emptied) and admission.has_room(now_ms))
 
     def _clean_up(self, admission: Admission, epoch: Epoch, now_ms: int) -> None:
         """After a stored round, drop emptied wait lists that no round reads, such as a paused queue's, and old keys."""
@@ -225,43 +224,34 @@ class AdmissionControl:
         self._counter.turn(admission, epoch, now_ms)
         return admission
 
-    def _carry_out(self, admission: Admission, epoch: Epoch, feed: Sequence[JobChange],
-                   steps: Sequence[AdmissionStep]) -> int:
-        """Apply the steps, and return how many jobs became ready. A conflict forces a reload of the state."""
-        spent, ready = admission.capacity.spent(), 0
+    def _carry_out(self, admission: Admission, writer: RoundWriter, feed: Sequence[JobChange],
+                   steps: Sequence[AdmissionStep]) -> None:
+        """Store the steps, and assign the admitted jobs with them. A conflict forces a reload of the state."""
+        spent = admission.capacity.spent()
         if feed or steps or spent:
             self._keys.wrote_windows(len(spent))
-            receipt = self._write(admission, epoch, [one.n for one in feed], steps, spent)
-            ready = receipt.ready
+            admitted = [step for step in steps if step.line == ADMITTED != step.row.line]
+            write = RoundWrite(
+                admission_changes(admission.version, [one.n for one in feed], steps, spent),
+                Counter(about_of(step.row.about).queue for step in admitted), route=admission.plan,
+                needs_survey=len(admitted) > (0 if admission.serial.waiting or admission.prefetch.keys else 1),
+                permits=tuple((step.row.id, step.row.about) for step in admitted if step.place == FREE))
+            receipt = admission_receipt(steps, self._answered(writer, write))
             self._counter.count(steps, receipt.moved)
             if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
-                return ready
+                return
             admission.version = receipt.version
         self._admission = admission
-        return ready
 
-    def _write(self, admission: Admission, epoch: Epoch, acks: Sequence[int], steps: Sequence[AdmissionStep],
-               spent: Mapping[str, bytes]) -> AdmissionReceipt:
-        """Store the steps, and assign the admitted jobs with them. A repetition gets a new plan."""
-        admitted = [step for step in steps if step.line == ADMITTED != step.row.line]
-        if (assign := self._assign) is None or not admitted:
-            return self._answered(partial(self._store.apply_admission, epoch, admission.version, acks, steps, spent))
-        write = RoundWrite(
-            admission_changes(admission.version, acks, steps, spent),
-            Counter(about_of(step.row.about).queue for step in admitted), admission.plan,
-            needs_survey=len(admitted) > 1 or bool(admission.serial.waiting or admission.prefetch.keys),
-            permits=tuple((step.row.id, step.row.about) for step in admitted if step.place == FREE))
-        return self._answered(lambda: admission_receipt(steps, assign(epoch, write)))
+    def _answered(self, writer: RoundWriter, write: RoundWrite) -> WriteResult:
+        """Store a write, and keep it to be resent, with a new plan, until the store answers.
 
-    def _answered(self, operation: Callable[[], AdmissionReceipt]) -> AdmissionReceipt:
-        """Run an operation, and keep it to be resent unchanged until the store answers.
-
-        An unanswered operation may still take effect, so a different one could admit jobs on top of it.
+        An unanswered write may still take effect, so a different one could admit jobs on top of it.
         """
-        self._unanswered = operation
-        receipt = operation()
+        self._unanswered = write
+        written = writer.commit(write)
         self._unanswered = None
-        return receipt
+        return written
 
     def _admit(self, admission: Admission, decided: Sequence[AdmissionStep], now_ms: int,
                known: Mapping[str, tuple[LimitedRow, ...]]) -> list[AdmissionStep]:

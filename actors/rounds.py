@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from callboard.actors.leadership import LeaderHealth
     from callboard.actors.workflows import Flows
     from callboard.core.kv.values import WriteResult
-    from callboard.core.leader.dispatch import RoundWrite
+    from callboard.core.leader.round_writes import RoundWrite
     from callboard.core.ports import JobStore
     from callboard.core.scheduling.opening_hours import Opening
 
@@ -255,7 +255,7 @@ class Rounds(Component):
             receipt = self.assigner.assign(epoch, plan._replace(changes=write.changes), self.delivery.session)
             is_applied = all(receipt.written.done)  # if not, an unanswered request may have left jobs ready
             given = self.delivery.deliver(receipt, write.permits if is_applied else ())
-            if is_applied and (write.ready is not None or self.state.single_node):  # else the eager plan is stale
+            if is_applied and (not write.readies_others or self.state.single_node):  # else the eager plan is stale
                 then = self.state.after_changes(given=given, ready=others + receipt.written.ready)
             return receipt.written
         finally:
@@ -265,13 +265,14 @@ class Rounds(Component):
 
     def _plan_for(self, epoch: Epoch, write: RoundWrite) -> tuple[Plan, int]:
         """Return the plan for the time after these changes, and the number of jobs that were ready before."""
-        if write.ready is None:
-            return self.state.ahead if self.state.rests else Plan(), 0
+        is_eager = write.readies_others and self.state.rests and not write.needs_survey
+        if is_eager or not write.admitted:
+            return self.state.ahead if is_eager else Plan(), 0
         seen = None if write.needs_survey else self.state.presumed()
         if seen is None:
             seen = self._note(self._survey(epoch))
             self.state = self.state.prepared(self.delivery.session, self.hours.queues)
-        expected = without_closed(seen._replace(ready=Counter(seen.ready) + Counter(write.ready)), self.hours.closed)
+        expected = without_closed(seen._replace(ready=Counter(seen.ready) + Counter(write.admitted)), self.hours.closed)
         plan = self._plan(expected) if write.route is None else write.route(expected, self._plan)
         return plan, sum(seen.ready.values())
 

@@ -9,34 +9,31 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 from callboard.actors.admission import GATHER_S, AdmissionControl
 from callboard.actors.base import DISPATCHER
 from callboard.actors.inboxes import boxes_to_check, check_inboxes
+from callboard.actors.round_writer import RoundWriter
 from callboard.actors.sagas import Logged, check_sagas, follow_dependents
+from callboard.actors.wakeups import waiters, wake, with_parents
 from callboard.core.durable.children import parents_of
-from callboard.core.durable.events import Awaited, Call, WaitKind, call_in, put_awaits, put_call, waiter_of
-from callboard.core.durable.sagas import check_now, check_parked
-from callboard.core.kv.kinds import AWAITS, WAKES
-from callboard.core.kv.values import Change, Cursor, Drop, InList
+from callboard.core.durable.sagas import check_parked, checks_now
 from callboard.core.leader.check_budget import CheckBudget
 from callboard.core.leader.deferred_acks import DEFER_MS, may_defer
-from callboard.core.leader.dispatch import RoundWrite
-from callboard.core.leader.wakeups import Seen, called, calls_for_parents, early_calls, settled, stays, wake_up
+from callboard.core.leader.round_writes import RoundWrite
+from callboard.core.leader.wakeups import early_calls
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.stored_admission import holds_of
-from callboard.core.monitoring.sleepers import is_asleep
 from callboard.core.records import FlowEnd, JobState
 from callboard.core.storage.change_feed import LIMITED
-from callboard.core.storage.job_states import in_parts, states_of
+from callboard.core.storage.job_states import states_of
 from callboard.core.workflows.plan import Root
 from callboard.core.workflows.progress import AGAIN_S, CHECK_ENDED_S, all_to_check, moves_of, plan_of
 from callboard.core.workflows.rerun import fit_for_rerun
 from callboard.core.workflows.reused_ids import drop_earlier_plans
-from callboard.core.workflows.stored_plans import CALLS_MAX, CHECKS_MAX, flow_changes
+from callboard.core.workflows.stored_plans import CHECKS_MAX
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping, Sequence
+    from collections.abc import Callable, Collection, Sequence
 
     from callboard.actors.base import Parts
-    from callboard.core.kv.values import KvEntry
-    from callboard.core.leader.dispatch import Assign
+    from callboard.core.kv.values import Cursor
+    from callboard.core.leader.round_writes import Assign
     from callboard.core.ports import FlowStore, JobStore
     from callboard.core.records import Epoch, FlowChanges, FlowMove, Plan, Survey
 
@@ -78,92 +75,6 @@ class RoutineChecks:
         if self._clock() >= self._sagas_s:
             self._sagas_s = self._clock() + _SAGAS_S
             self._cursor = check_parked(store, epoch, self._cursor)
-
-
-class Woken(NamedTuple):
-    """The result of a round of wake-ups, with fields as in `Advanced`."""
-
-    ready: int = 0
-    goes_on: bool = False
-    next_s: float | None = None
-
-
-def wake_parents(store: FlowStore, epoch: Epoch, calls: Sequence[Call], now_ms: int,
-                 assign: Assign | None = None) -> int:
-    """Wake the parents of children that have ended, and return how many became ready.
-
-    A call is stored only for a parent that is still falling asleep.
-    """
-    ready, kept = 0, list[Call]()
-    for part in in_parts(calls, CALLS_MAX):
-        if meant := {call: some for call, some in _waiters(store, part).items() if some}:
-            woken, again = _wake_waiters(store, epoch, meant, _seen(store, meant, now_ms), assign)
-            ready, kept = ready + woken, [*kept, *again]
-    if kept:
-        store.apply_changes([Change([put_call(call) for call in kept])], epoch)
-    return ready
-
-
-def _calls_after_purge(store: FlowStore, epoch: Epoch, found: FlowChanges) -> list[Call]:
-    """Return calls for the parents of purged children. Their waits went with those, and are written again."""
-    gone = {one.job_id for one in found.feed if one.state is JobState.FORGOTTEN}
-    links = parents_of(store, [row.flow for row in found.flows
-                               if row.flow in gone and (not row.version or plan_of(row).root is Root.OPEN)])
-    names = {link.parent: link.name for link in links.values()}
-    parents = [job.id for part in in_parts(list(names)) for job in store.records(part)
-               if job.state is JobState.RUNNING or is_asleep(job)]
-    if parents:
-        waits = [Awaited(WaitKind.JOB, names[job_id], found.now_ms, None, job_id) for job_id in parents]
-        store.apply_changes([Change([put_awaits(one.box, one, number=-1)], owner=one.box) for one in waits], epoch)
-    return [Call(job_id, "") for job_id in parents]
-
-
-def wake(store: FlowStore, epoch: Epoch, entries: Sequence[KvEntry], now_ms: int,
-         assign: Assign | None = None) -> Woken:
-    """Process the wake-up calls that are due. Store errors propagate."""
-    due = [entry for entry in entries if entry.place <= now_ms]
-    if not due:
-        return Woken(next_s=(entries[0].place - now_ms) / 1000 if entries else None)
-    calls = {entry: call for entry in due if (call := call_in(entry)) is not None}
-    meant = _waiters(store, list(calls.values()))
-    seen = _seen(store, meant, now_ms)
-    ready, again = _wake_waiters(store, epoch, meant, seen, assign)
-    store.apply_changes([Change([Drop(WAKES, entry.id) for entry in due if entry not in calls]), *(
-        settled(entry, call, seen, again=call in again) for entry, call in calls.items())], epoch)
-    return Woken(ready, goes_on=True)
-
-
-def _waiters(store: FlowStore, calls: Sequence[Call]) -> dict[Call, list[KvEntry]]:
-    """Return the `awaits` entries that each call is meant for."""
-    boxes = list(dict.fromkeys(call.box for call in calls))
-    waiting = dict(zip(boxes, store.read_entries([InList(AWAITS, box) for box in boxes]).entries, strict=True))
-    return {call: called(call, waiting[call.box]) for call in calls}
-
-
-def _wake_waiters(store: FlowStore, epoch: Epoch, meant: Mapping[Call, Sequence[KvEntry]],
-                  seen: Seen, assign: Assign | None) -> tuple[int, list[Call]]:
-    """Wake the jobs of these entries. Return how many became ready, and the calls that have to be repeated."""
-    sleepers = {waiter_of(one): one for some in meant.values() for one in some}
-    wakeups = {job_id: change for job_id, one in sleepers.items() if (change := wake_up(one, seen)) is not None}
-    ready, refused = 0, set[str]()
-    for part in in_parts(list(wakeups)):
-        changes = [wakeups[job_id] for job_id in part]
-        if assign is not None and any(seen.states[job_id] is JobState.DELAYED for job_id in part):
-            written = assign(epoch, RoundWrite(tuple(changes)))
-        else:
-            written = store.apply_changes(changes, epoch)
-        ready += written.ready
-        refused.update(job_id for job_id, done in zip(part, written.done, strict=True) if not done)
-    return ready, [call for call, some in meant.items() if stays(list(map(waiter_of, some)), refused, seen)]
-
-
-def _seen(store: FlowStore, meant: Mapping[Call, Sequence[KvEntry]], now_ms: int) -> Seen:
-    """Read the states of the calls' mailbox owners and waiters."""
-    job_ids = [*(call.box for call in meant), *(waiter_of(one) for some in meant.values() for one in some)]
-    states = states_of(store, list(dict.fromkeys(job_ids)))
-    delayed = [job_id for job_id, state in states.items() if state is JobState.DELAYED]
-    holders = holds_of(store, delayed)
-    return Seen(now_ms, states, holders)
 
 
 class Advanced(NamedTuple):
@@ -209,36 +120,32 @@ def _read(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str], ad
 
 def _process(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges, admission: AdmissionControl | None,
              checks: RoutineChecks | None, *, assign: Assign | None = None) -> Advanced:
-    """Act on what a round has read. With `assign`, a write that makes jobs ready also assigns them."""
-    calls = calls_for_parents(found.feed) + _calls_after_purge(store, epoch, found)
-    parents = wake_parents(store, epoch, calls, found.now_ms, assign)  # before the acknowledgement
-    done = _advance_flows(store, epoch, limit, found, checks, assign)
-    # The feed reports these ends in the next round, which covers a leader that fails in between.
-    parents += wake_parents(store, epoch, early_calls(done.ended), found.now_ms, assign)
+    """Decide on what a round has read, and store that in one write. With `assign`, it also assigns jobs."""
+    writer, logged = RoundWriter(store, epoch, assign), list[Logged]()
     if boxes := boxes_to_check(found):  # before their ends are acknowledged, and their wake-up requests deleted
-        done = done._replace(goes_on=True, logged=check_inboxes(cast("JobStore", store), epoch, boxes)[1])
-    woken = wake(store, epoch, found.calls, found.now_ms, assign)
-    done = done._replace(ready=done.ready + parents + woken.ready, goes_on=done.goes_on or woken.goes_on,
-                         next_s=woken.next_s)
+        logged = check_inboxes(cast("JobStore", store), epoch, boxes)[1]
+    wake(store, writer, found)  # no later than the acknowledgement of a child's end
+    done = _advance_flows(store, writer, limit, found, checks)
+    asked = [one for one in found.feed if one.job_id.startswith(LIMITED)]
+    goes_on = done.goes_on or bool(boxes)
+    if admission is not None and (asked or admission.is_due(found.now_ms)):
+        goes_on |= admission.advance(writer, asked, more=found.more, read_ms=found.now_ms, heads=found.heads)
+    writer.flush()
     if found.saga_ms is not None and checks is not None:
         checks.check_sagas(cast("JobStore", store), epoch)
     if found.saga_ms is not None and found.saga_ms <= found.now_ms:
-        logged = check_sagas(cast("JobStore", store), epoch, None if admission is None else admission.kept_turns)
-        done = done._replace(goes_on=True, logged=[*done.logged, *logged])
-    elif found.saga_ms is not None:
-        done = done._replace(next_s=min(done.next_s or POLL_S, (found.saga_ms - found.now_ms) / 1000))
-    asked = [one for one in found.feed if one.job_id.startswith(LIMITED)]
-    if admission is None or not (asked or admission.is_due(found.now_ms)):
-        return done
-    ready, goes_on = admission.advance(epoch, asked, more=found.more, read_ms=found.now_ms, heads=found.heads)
-    return done._replace(ready=done.ready + ready, goes_on=done.goes_on or goes_on)
+        logged += check_sagas(cast("JobStore", store), epoch, None if admission is None else admission.kept_turns)
+    due_ms = [*(call.place for call in found.calls[:1]), *([] if found.saga_ms is None else [found.saga_ms])]
+    next_s = min(((at_ms - found.now_ms) / 1000 for at_ms in due_ms if at_ms > found.now_ms), default=None)
+    return done._replace(ready=writer.ready, goes_on=goes_on or any(at_ms <= found.now_ms for at_ms in due_ms),
+                         next_s=next_s, logged=logged)
 
 
-def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges,
-                   checks: RoutineChecks | None, assign: Assign | None) -> Advanced:
+def _advance_flows(store: FlowStore, writer: RoundWriter, limit: int, found: FlowChanges,
+                   checks: RoutineChecks | None) -> Advanced:
     if not found.flows:
         return Advanced(0, frozenset(), goes_on=found.more)
-    if drop_earlier_plans(store, epoch, found):
+    if drop_earlier_plans(store, writer.epoch, found):
         return Advanced(0, frozenset(row.flow for row in found.flows), goes_on=True)
     decide = partial(moves_of, found, states_of(store, all_to_check(found)), limit, min(_LEAST, limit))
     moves = decide()
@@ -247,16 +154,15 @@ def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowChange
     updates, sagas = _keeping_results(store, found, moves), list[str]()
     if found.saga_ms is not None:
         updates, sagas = follow_dependents(store, found.flows, updates)
-    check_now(store, sagas, epoch)  # first, in case this leader fails in between: the checks come after both
-    if assign is not None and any(move.begin or move.retry or move.rerun for move in updates):
-        ready = assign(epoch, RoundWrite(flow_changes(store, updates))).ready
-    else:
-        ready = store.advance_flows(epoch, updates).ready
+    ended = tuple((move.flow, move.end) for move in moves if move.end is not None)
+    changes = dict(zip((move.flow for move in updates), store.flow_changes(updates), strict=True))
+    write = RoundWrite((*checks_now(store, sagas), *changes.values()),
+                       readies_others=any(move.begin or move.retry or move.rerun for move in updates))
+    writer.add(with_parents(store, write, {call: changes[call.box] for call in early_calls(ended)}, found.now_ms))
     if checks is not None:
         checks.count(found, updates)
     unfinished = frozenset(move.flow for move in moves if move.check_s == AGAIN_S)
-    ended = tuple((move.flow, move.end) for move in moves if move.end is not None)
-    return Advanced(ready, unfinished, goes_on=True, ended=ended)
+    return Advanced(0, unfinished, goes_on=True, ended=ended)
 
 
 def _keeping_results(store: FlowStore, found: FlowChanges, moves: Sequence[FlowMove]) -> Sequence[FlowMove]:
@@ -285,7 +191,7 @@ class Flows:
         """Start with no state loaded."""
         self._parts = parts
         self._again: frozenset[str] = frozenset()
-        self._admission = AdmissionControl(parts.store, assign=assign)
+        self._admission = AdmissionControl(parts.store)
         self._checks = RoutineChecks(parts.clock.boot_s)
         self._gathers_until_s = 0.0
         self._assign = assign
@@ -310,7 +216,7 @@ class Flows:
             return max(left_s, GATHER_S)
         self._defers_until_s = math.inf
         done = _process(self._parts.store, epoch, limit, found, self._admission, self._checks, assign=self._assign)
-        self._concluded = {call.box for call in early_calls(done.ended)}  # their parents are awake
+        self._concluded = ()
         self._again = done.again
         self._gathers_until_s, self._admission.gather_s = self._parts.clock.boot_s() + self._admission.gather_s, 0.0
         for flow, end in done.ended:
@@ -319,6 +225,8 @@ class Flows:
                 self._parts.emit(DISPATCHER, "dispatcher.workflow_ended", job=flow, state=state)
         for event, fields in done.logged:
             self._parts.emit(DISPATCHER, event, **fields)
+        self._concluded = {call.box for call, parents in waiters(self._parts.store, early_calls(done.ended)).items()
+                           if not parents}  # read after the write: a parent may have fallen asleep before it
         next_s = min(one for one in (self._admission.next_s, done.next_s, POLL_S) if one is not None)
         return 0.0 if done.goes_on else next_s
 

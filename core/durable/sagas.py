@@ -145,9 +145,14 @@ def undone_by(store: KvStore, job_ids: Sequence[str]) -> dict[str, str]:
 
 def check_now(store: KvStore, job_ids: Sequence[str], epoch: Epoch | None = None) -> None:
     """Have the leader check at once those of these jobs that have something to undo."""
-    for part in in_parts(job_ids):
-        if found := store.read_entries([ByIds(SAGA, part)]).entries[0]:
-            store.apply_changes([Change([put_saga(entry.id, 0) for entry in found], notify=[TOPIC])], epoch)
+    for change in checks_now(store, job_ids):
+        store.apply_changes([change], epoch)
+
+
+def checks_now(store: KvStore, job_ids: Sequence[str]) -> list[Change]:
+    """Return the changes of `check_now`."""
+    return [Change([put_saga(entry.id, 0) for entry in found], notify=[TOPIC]) for part in in_parts(job_ids)
+            if (found := store.read_entries([ByIds(SAGA, part)]).entries[0])]
 
 
 def check_parked(store: JobStore, epoch: Epoch, cursor: Cursor | None) -> Cursor | None:

@@ -22,12 +22,9 @@ from callboard.core.leader.direct_dispatch import eager_plan
 from callboard.core.records import Plan, Survey
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping
+    from collections.abc import Collection
 
-    from callboard.core.kv.values import Change, WriteResult
-    from callboard.core.records import AssignReceipt, Epoch, SessionId
-
-    Assign = Callable[[Epoch, "RoundWrite"], WriteResult]
+    from callboard.core.records import AssignReceipt, SessionId
 
 _NOTHING: Final = Plan()
 
@@ -47,23 +44,6 @@ class NextAction(Enum):
     WAIT = "ask the store for a notification"
     ROUND = "another round, at once"
     NOTHING = "wait for the next message"
-
-
-class RoundWrite(NamedTuple):
-    """Changes that make jobs ready, to be stored with the assignment of those jobs.
-
-    Attributes:
-        ready: The number of those jobs by queue; None if their queues are unknown, so that the eager plan applies.
-        route: Makes the plan, given a survey that includes them, and the usual planner.
-        needs_survey: The pools' current capacities matter, even on an idle, single node.
-        permits: The ids and key specs of admitted jobs that may start at once.
-    """
-
-    changes: tuple[Change, ...]
-    ready: Mapping[str, int] | None = None
-    route: Callable[[Survey, Callable[[Survey], Plan]], Plan] | None = None
-    needs_survey: bool = False
-    permits: tuple[tuple[str, bytes], ...] = ()
 
 
 class Dispatch(NamedTuple):

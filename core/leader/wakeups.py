@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.durable.events import Call, WaitKind, awaited_in, put_call, waiter_of
 from callboard.core.execution.run_entries import SAGA_CHECK_MS, put_saga
 from callboard.core.kv.kinds import AWAITS, EVENT, WAKES
-from callboard.core.kv.values import Change, Drop, Expect, Move, Put, Sweep
+from callboard.core.kv.values import ABSENT, Change, Drop, Expect, Move, Put, Sweep
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.limits.wait_lists import Joined
 from callboard.core.records import FlowEnd, JobState
@@ -92,6 +92,33 @@ def stays(jobs: Sequence[str], refused: Collection[str], seen: Seen) -> bool:
     """
     return any(is_on_its_way(job_id, seen) or (job_id in refused and seen.states[job_id] is JobState.DELAYED)
                for job_id in jobs)
+
+
+def only_with(change: Change, *others: Change) -> Change:
+    """Return a change that applies only if these others of the same write do, by repeating their conditions."""
+    return change._replace(
+        expects=[*change.expects, *(one for other in others for one in other.expects)],
+        acks=[*change.acks, *(n for other in others for n in other.acks)],
+        moves=[*change.moves, *(move for other in others for move in other.moves if move.needed)],
+        unless_feed_of=max(one.unless_feed_of for one in (change, *others)))
+
+
+def after_call(entry: KvEntry | None, call: Call, seen: Seen, wakeups: Sequence[Change], *,
+               again: bool) -> list[Change]:
+    """Return the changes that keep a call for later, unless all its `wakeups` apply in the same write.
+
+    `entry` is None for a call from the change feed. Of two writes to an entry, the last one counts.
+    """
+    if entry is None:
+        put = put_call(call)
+        keep, end = Change([put]), Change([Drop(WAKES, put.id)], [Expect(WAKES, put.id, ABSENT)])
+    else:
+        keep, end = settled(entry, call, seen, again=True), settled(entry, call, seen, again=False)
+    if again:
+        return [keep]
+    if wakeups:
+        return [keep, only_with(end, *wakeups)]
+    return [] if entry is None else [end]
 
 
 def settled(entry: KvEntry, call: Call, seen: Seen, *, again: bool) -> Change:

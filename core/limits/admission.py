@@ -53,8 +53,6 @@ ROUND_MAX: Final = 1_000
 """Approximate maximum of jobs admitted by key per operation, which must finish well within the leader's lease."""
 _SLOTS: Final = 10
 """Slots assumed for a queue that no node reports."""
-_KEEPS_MS: Final = 2_000
-"""A job with a shorter delay than this keeps its keys, unless another job waits for one."""
 _INACTIVE_POLL_MS: Final = 1_000
 """Interval for rechecking an inactive queue while jobs with keys or tenants wait for it."""
 _QUEUES_MAX: Final = 100
@@ -176,7 +174,7 @@ class Admission:
             due_ms: Its due time, if DELAYED.
             now_ms: The store's clock.
         """
-        if state is JobState.DELAYED and self._keeps(row, due_ms - now_ms):
+        if state is JobState.DELAYED and due_ms <= now_ms:  # the job may be in its next delay by now
             return None
         self.capacity.count_start(row, now_ms)
         self.prefetch.released(row, state, self.waiting.of_key, now_ms)
@@ -190,11 +188,6 @@ class Admission:
         if state is not JobState.DELAYED:
             return AdmissionStep(row, GONE, ticket=self.serial.release(row.id))
         return self._to_head(row, now_ms) if row.place & ASKS else self.waiting.move(row, ADMIT_LATER, due_ms)
-
-    def _keeps(self, row: LimitedRow, pause_ms: int) -> bool:
-        """Return whether a job keeps its keys during a delay. An elapsed delay may have been followed by another."""
-        wanted = any(key in self.waiting.of_key or self.prefetch.of(key) for key in about_of(row.about).keys)
-        return pause_ms <= 0 or (pause_ms < _KEEPS_MS and row.place == FREE and not wanted)
 
     def started(self, row: LimitedRow, now_ms: int) -> AdmissionStep | None:
         """Count a start that a node has reported against the job's rate limits, as of now."""

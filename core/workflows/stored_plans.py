@@ -85,8 +85,13 @@ class FlowStore(KvStore, StateReader, Protocol):
 
         A job that is not in the state that an update expects is left unchanged.
         """
-        written = self.apply_changes(flow_changes(self, moves), epoch)
+        written = self.apply_changes(self.flow_changes(moves), epoch)
         return FlowReceipt(sum(written.done), written.ready)
+
+    def flow_changes(self, moves: Sequence[FlowMove]) -> tuple[Change, ...]:
+        """Return the changes of `advance_flows`. They copy results as stored, so encrypted ones stay encrypted."""
+        found = _records(self, [job_id for move in moves for job_id in move.found])
+        return tuple(_change(move, found) for move in moves)
 
     def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *,
                   fresh: bool = False) -> bool:
@@ -120,12 +125,6 @@ class FlowStore(KvStore, StateReader, Protocol):
         """
         (results,) = self.read_entries([InList(RESULT, step_id)]).entries
         return {entry.place: entry.data for entry in results}
-
-
-def flow_changes(store: FlowStore, moves: Sequence[FlowMove]) -> tuple[Change, ...]:
-    """Return the changes of `FlowStore.advance_flows`."""
-    found = _records(store, [job_id for move in moves for job_id in move.found])
-    return tuple(_change(move, found) for move in moves)
 
 
 def put_plan(flow: str, plan: bytes, check_ms: int, *, from_now: bool = False) -> Put:

@@ -57,7 +57,7 @@ def test_the_faults_bite():
         "beat: SessionEnded", "take: SessionEnded", "open_session: Conflict", "job.stale_token", "may not start",
         "mark_started", "is in doubt", "goes back uncharged", "fire_ticks", "retry", "buries", "worker.abandoned",
         "worker.store_away", "worker.cancelling", "job.interrupted", "dispatcher.session_suspected",
-        "advance_flows", "add_steps", "read_feed: StaleEpoch", "apply_admission", "round", "ends a run",
+        "add_steps", "read_feed: StaleEpoch", "round", "ends a run",
     )
     assert [what for what in needed if not happened[what]] == []
 

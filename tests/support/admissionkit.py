@@ -21,12 +21,12 @@ S = JobState
 class Leader:
     """Admits the jobs that have room."""
 
-    def __init__(self, rig: Rig) -> None:
-        self.rig = rig
-        self.admission_control = AdmissionControl(rig.store)
+    def __init__(self, rig: Rig, store=None) -> None:
+        self.rig, self._store = rig, store
+        self.admission_control = AdmissionControl(store or rig.store)
 
     def settle(self) -> int:
-        return workflows.settle(self.rig.store, self.rig.epoch, 500, self.admission_control)
+        return workflows.settle(self._store or self.rig.store, self.rig.epoch, 500, self.admission_control)
 
 
 def limited(*job_ids: str, keys: tuple[str, ...] = ("k",), tenant: str | None = None,

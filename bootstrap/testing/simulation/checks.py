@@ -41,7 +41,7 @@ SETTLED = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED, S.WAITING})  # `FlowChe
 HELD = frozenset({S.ASSIGNED, S.RUNNING})
 CHARGES_ATTEMPT = frozenset({OutcomeKind.COMPLETED, OutcomeKind.RETRY, OutcomeKind.FAILED})
 FENCED = frozenset({"begin_term", "promote_due", "survey", "poll", "assign", "end_session", "fire_ticks", "prune",
-                    "read_feed", "advance_flows", "read_admission", "apply_admission", "round"})
+                    "read_feed", "read_admission", "round"})
 
 
 class Violation(AssertionError):
@@ -258,7 +258,7 @@ class Checks:
             self.entities.changed(job_id, old, new)
         if len(table) != len(rows):
             self.fail(f"{name} lost {rows.keys() - {row.job.id for row in table.values()}}")
-        if changed or name in {"apply_admission", "round"}:
+        if changed or name == "round":
             self._done = None
         self._touched.clear()
         self.flows.after_operation()
@@ -505,6 +505,6 @@ def _retried(checks: Checks, old: Seen | None, new: Seen, _about: Any, _newest: 
 RULES: dict[str, Any] = {
     "push": _pushed, "promote_due": _promoted, "assign": _assigned, "take": _taken, "mark_started": _marked,
     "finish": _finished, "end_session": _released, "close_session": _released, "cancel": _cancelled,
-    "pause": _withdrawn, "retry": _retried, "fire_ticks": _written, "add_steps": _written, "advance_flows": _advanced,
-    "apply_admission": _admitted, "apply_changes": _woken, "round": _moved_and_assigned,
+    "pause": _withdrawn, "retry": _retried, "fire_ticks": _written, "add_steps": _written,
+    "apply_changes": _woken, "round": _moved_and_assigned,
 }

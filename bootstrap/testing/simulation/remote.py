@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from callboard.core.records import Characteristics, outcomes_in
+from callboard.core.workflows.stored_plans import FlowStore
 
 from .checks import FENCED
 from .world import Call
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
+    from callboard.core.kv.values import Change
     from callboard.core.ports import Subscription
-    from callboard.core.records import Epoch, SessionId, SessionView, Survey, TakenJob, Term
+    from callboard.core.records import Epoch, FlowMove, SessionId, SessionView, Survey, TakenJob, Term
 
     from .node_context import NodeContext
 
@@ -46,17 +48,24 @@ class RemoteStore:
         survey, self.surveyed = self._ask("survey", operation, epoch, ready_limit, known)
         return survey
 
+    def flow_changes(self, moves: Sequence[FlowMove]) -> tuple[Change, ...]:
+        return FlowStore.flow_changes(cast("FlowStore", self), moves)  # it seldom asks the store
+
     def _ask(self, name: str, operation: Callable[..., Any], *args: Any, **more: Any) -> Any:
         if self.before is not None:
             self.before(name)
-        name = "round" if name == "assign" and args[1].changes else name
         sent = [arg.copy() if isinstance(arg, list) else arg for arg in args]  # a duplicate must not see edits
-        call = Call(self._node.store_server, name, partial(operation, *sent, **more), self._about(name, sent))
+        about = self._about(name, sent)
+        if name == "apply_changes" and any(args[1:]):  # fenced: a leader's write that assigns nothing
+            name, about = "round", (self._boot_id, args[1])
+        elif name == "assign" and args[1].changes:
+            name = "round"
+        call = Call(self._node.store_server, name, partial(operation, *sent, **more), about)
         return self._node.world.wait(self._process, call)
 
     def _about(self, name: str, args: list[Any]) -> Any:
         """Return the details of an operation that the checks need."""
-        if name in {"assign", "round"}:
+        if name == "assign":
             self._node.checks.gives(self._boot_id, args[1])
         if name in FENCED:
             return self._boot_id, tuple(args[:2]) if name == "end_session" else args[0]
@@ -113,6 +122,9 @@ class RemoteLease:
     def _listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
         self._node.notifier.listener = self._process
         return self._node.notifier.listen(topic, callback)
+
+    def flow_changes(self, moves: Sequence[FlowMove]) -> tuple[Change, ...]:
+        return FlowStore.flow_changes(cast("FlowStore", self), moves)  # it seldom asks the store
 
     def _ask(self, name: str, *args: Any) -> Any:
         lease = self._node.lease

@@ -11,7 +11,8 @@ import pytest
 from durable_rig import DAY_S, Days
 
 import callboard
-from callboard.actors.workflows import wake
+from callboard.actors.round_writer import RoundWriter
+from callboard.actors.wakeups import wake
 from callboard.backends.executors.durable import job_waits
 from callboard.core.definitions.hooks import hooks
 from callboard.core.durable import events
@@ -301,8 +302,9 @@ def test_a_deposed_leader_wakes_nobody_and_the_next_one_does(days: Days):
     days.work()
     days.queue.send(job_id, "approved")
     found = days.rig.store.read_feed(days.rig.epoch, 10)
+    wake(days.rig.store, writer := RoundWriter(days.rig.store, days.rig.depose()), found)
     with pytest.raises(StaleEpoch):
-        wake(days.rig.store, days.rig.depose(), found.calls, found.now_ms)
+        writer.flush()
     assert days.rig.state(job_id) is JobState.DELAYED
     days.admission_control.begin()
     assert days.work() == 1

@@ -6,7 +6,7 @@ import pytest
 from durable_rig import Days
 
 import callboard
-from callboard.actors import workflows
+from callboard.actors import wakeups, workflows
 from callboard.core.errors import StoreUnavailable
 from callboard.core.kv.kinds import WAKES
 from callboard.core.kv.values import InList
@@ -61,7 +61,7 @@ def test_the_round_that_ends_a_child_wakes_its_parent(days, divisor, result):
 
 
 def test_many_parents_are_woken_from_the_change_feed(days, monkeypatch):
-    monkeypatch.setattr(workflows, "CALLS_MAX", 4)
+    monkeypatch.setattr(wakeups, "CALLS_MAX", 4)
     ids = [days.queue.push(parent.bind(1)) for _ in range(EARLY_MAX + 1)]
     finish_ready(days)
     finish_ready(days)
@@ -87,7 +87,9 @@ def test_a_childs_end_stays_in_the_change_feed_until_its_parent_is_woken(days, m
     finish_ready(days)
     finish_ready(days)
     with monkeypatch.context() as patch:
-        patch.setattr(workflows, "_wake_waiters", away)
+        patch.setattr(workflows, "early_calls", lambda _: [])
+        one_round(days)
+        patch.setattr(wakeups, "_seen", away)
         for _ in range(2):
             with pytest.raises(StoreUnavailable):
                 one_round(days)

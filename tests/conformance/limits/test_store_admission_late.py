@@ -40,20 +40,21 @@ class Away:
             raise StoreUnavailable("no answer")
         return self.rig.store.store_now_ms()
 
-    def apply_admission(self, *operation: Any) -> Any:
+    def apply_changes(self, *operation: Any) -> Any:
+        if not any(change.moves for change in operation[0]):
+            return self.rig.store.apply_changes(*operation)
         if self.loses:
             self.loses = False
-            self.lost.append(partial(self.rig.store.apply_admission, *operation))
+            self.lost.append(partial(self.rig.store.apply_changes, *operation))
             raise StoreUnavailable("no answer")
         first, self.first = self.first, None
         if first is not None:
             first()
-        return self.rig.store.apply_admission(*operation)
+        return self.rig.store.apply_changes(*operation)
 
 
 def check_unanswered_operation_is_resent_before_further_admissions(rig: Rig) -> None:
-    away, leader = Away(rig), Leader(rig)
-    leader.admission_control._store = away
+    leader = Leader(rig, away := Away(rig))
     rig.store.push(limited("a"))
     away.loses = True
     with pytest.raises(StoreUnavailable):
@@ -71,8 +72,7 @@ def test_unanswered_operation_is_resent_before_further_admissions(rig: Rig):
 
 def check_what_could_not_be_done_is_not_taken_for_done(rig: Rig) -> None:
     """The job was to give its key back until its next attempt, and begins that just now."""
-    away, leader = Away(rig), Leader(rig)
-    leader.admission_control._store = away
+    leader = Leader(rig, away := Away(rig))
     rig.store.push(limited("a", "b"))
     leader.settle()
     session = rig.node()
@@ -116,8 +116,7 @@ def test_stale_feed_and_a_poll_do_not_admit_two(rig: Rig):
 
 
 def test_a_leader_that_let_a_job_in_and_could_not_read_the_time_goes_on(rig: Rig):
-    away, leader = Away(rig), Leader(rig)
-    leader.admission_control._store = away
+    leader = Leader(rig, away := Away(rig))
     rig.store.set_key("k", KeyLimit(rate=1, per_s=2.0))
     rig.store.push(limited("a", "b"))
     away.timeless = True

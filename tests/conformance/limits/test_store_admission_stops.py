@@ -128,10 +128,10 @@ def test_decision_made_before_the_stop_admits_nobody(rig: Rig, monkeypatch: pyte
     leader = Leader(rig)
     answered = leader.admission_control._answered
 
-    def late(operation: Any) -> Any:
+    def late(*operation: Any) -> Any:
         monkeypatch.undo()
         stop(rig)
-        return answered(operation)
+        return answered(*operation)
 
     monkeypatch.setattr(leader.admission_control, "_answered", late)
     assert leader.settle() == 0

@@ -172,18 +172,15 @@ def test_a_planted_bug_fails_its_test(rule: str, place: str, tmp_path: Path, mon
 
 def operation_forgotten(patch: Patch) -> None:
     """The next act is decided though the last one got no answer, and that one is still heeded."""
-    patch.setattr(leading.AdmissionControl, "_answered", lambda _self, operation: operation())
+    patch.setattr(leading.AdmissionControl, "_answered", lambda _self, writer, write: writer.commit(write))
     without(memory_kv, expects=())(patch)
 
 
 def refusals_not_noticed(patch: Patch) -> None:
     """A refused change counts as applied."""
-    answered = leading.AdmissionControl._answered
-
-    def mutant(self: Any, operation: Any) -> Any:
-        return answered(self, operation)._replace(moved=frozenset(step.row.id for step in operation.args[3]))
-
-    patch.setattr(leading.AdmissionControl, "_answered", mutant)
+    receipt = leading.admission_receipt
+    patch.setattr(leading, "admission_receipt", lambda steps, written:
+                  receipt(steps, written)._replace(moved=frozenset(step.row.id for step in steps)))
 
 
 def keys_given_back_with_others(patch: Patch) -> None:
@@ -195,8 +192,8 @@ def keys_given_back_with_others(patch: Patch) -> None:
 def first_poll_believed(patch: Patch) -> None:
     """A key holder that is not running counts as ended, though its feed item may be unread."""
     advance = leading.AdmissionControl.advance
-    patch.setattr(leading.AdmissionControl, "advance", lambda self, epoch, feed,
-                  **_: advance(self, epoch, feed, more=False))
+    patch.setattr(leading.AdmissionControl, "advance", lambda self, writer, feed,
+                  **_: advance(self, writer, feed, more=False))
 
 
 def paused_jobs_keep_their_keys(patch: Patch) -> None:
@@ -222,7 +219,9 @@ def admitted_jobs_do_not_count(patch: Patch) -> None:
 
 def short_pauses_keep_keys(patch: Patch) -> None:
     """Whoever comes again soon keeps its keys, though others wait."""
-    patch.setattr(Admission, "_keeps", lambda _self, _row, pause_ms: pause_ms < 2_000)
+    on_change = Admission.on_change
+    patch.setattr(Admission, "on_change", lambda self, row, state, due_ms, now_ms:
+                  on_change(self, row, state, due_ms - 2_000, now_ms))
 
 
 def no_key_is_kept(patch: Patch) -> None:

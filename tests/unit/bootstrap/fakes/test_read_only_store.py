@@ -11,6 +11,7 @@ REFUSED = {
     "retry_all_failed", "retry_these", "set_desired", "set_draining", "set_key", "set_limits", "set_paused",
     "set_queue", "set_schedule_paused",
     # a node's
+    "flow_changes",
     "advance_flows", "apply_admission", "assign", "beat", "begin_term", "close_session", "end_session", "finish",
     "fire_ticks", "read_feed", "read_admission", "subscribe_dispatch", "poll", "mark_started", "record_minute",
     "open_session", "promote_due", "prune", "remember", "report", "report_progress", "survey", "take",

@@ -126,10 +126,10 @@ def test_all_its_keys_or_none():
 def test_delayed_retry_returns_its_keys_and_an_immediate_one_keeps_them():
     place = Place()
     place.push("a", keys=["k"])
-    place.tell("a", S.DELAYED, place.now_ms + 100)
+    place.tell("a", S.DELAYED, place.now_ms)
     place.push("b", keys=["k"])
     assert place.began == ["a"]
-    due_ms = place.now_ms + 60_000
+    due_ms = place.now_ms + 100
     place.tell("a", S.DELAYED, due_ms)
     place.go_on()
     assert place.began == ["a", "b"]

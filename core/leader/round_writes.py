@@ -1,0 +1,54 @@
+"""The write of a leader's round, to which wake-ups, workflows and admission each add a part."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from callboard.core.kv.values import Change, WriteResult
+    from callboard.core.records import Epoch, Plan, Survey
+
+    Assign = Callable[[Epoch, "RoundWrite"], WriteResult]
+
+MOVES_MAX: Final = 2_000
+"""Parts that together move more jobs get a write each, which must finish well within the leader's lease."""
+
+
+class RoundWrite(NamedTuple):
+    """Changes, to be stored with the assignment of the jobs that they make ready.
+
+    Attributes:
+        admitted: The number of admitted jobs by queue.
+        readies_others: Woken jobs or those of workflows become ready. The leader does not know their queues.
+        route: Makes the plan, given a survey that includes the admitted jobs, and the usual planner.
+        needs_survey: The pools' current capacities matter, even on an idle, single node.
+        permits: The ids and key specs of admitted jobs that may start at once.
+    """
+
+    changes: tuple[Change, ...] = ()
+    admitted: Mapping[str, int] | None = None
+    readies_others: bool = False
+    route: Callable[[Survey, Callable[[Survey], Plan]], Plan] | None = None
+    needs_survey: bool = False
+    permits: tuple[tuple[str, bytes], ...] = ()
+
+    @property
+    def moved(self) -> set[str]:
+        """The jobs that it may move."""
+        return {move.job_id for change in self.changes for move in change.moves}
+
+
+def combined(first: RoundWrite, second: RoundWrite) -> RoundWrite | None:
+    """Return both parts as one write, or None if they can't share one. Only the second may admit jobs.
+
+    Conditions refer to the state before a write. So of two moves of one job, both would count as applied.
+    """
+    if not first.changes:
+        return second
+    earlier, later = first.moved, second.moved
+    if earlier and later and (len(earlier) + len(later) > MOVES_MAX or not earlier.isdisjoint(later)):
+        return None
+    return second._replace(changes=first.changes + second.changes,
+                           readies_others=first.readies_others or second.readies_others)
