@@ -104,7 +104,8 @@ def serve() -> None:
     def advance(flows: Any, *_: object) -> float:
         nonlocal unfinished
         store = flows._parts.store  # noqa: SLF001 - it stands in for a method
-        flows._ready = jobs = admit(store, partial(room_after, store))  # noqa: SLF001 - as above
+        if jobs := admit(store, partial(room_after, store)):
+            getattr(store, "_notify_after_commit", store.notify)("leader")
         unfinished += jobs
         return POLL_S
 
