@@ -40,7 +40,7 @@ from callboard.core.lifecycle import RETRIES, Due, Event, due_ms, meant
 from callboard.core.records import JobChange, JobState, Step
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.placement import Spot, rank
-from callboard.core.storage.wait_lists import state_in
+from callboard.core.storage.wait_lists import ADMIT_LATER, state_in
 
 from .changes import Changes
 from .columns import id_in, new_version, storable
@@ -281,7 +281,7 @@ class NamedJobs:
         """Choose the statements. If the changes only test whether jobs run, only assigned jobs are locked."""
         self._ids = named_jobs(changes)
         self._tables = ANYWHERE if any(change.moves or change.owner for change in changes) else (Table.HANDS,)
-        self._releases = _releases(changes) if len(self._ids) >= MANY else {}
+        self._releases = _releases(changes, len(self._ids)) if any(change.moves for change in changes) else {}
         self._waiters: dict[str, NewWaiter] = {}
         self._rows: dict[str, JobRow] = {}
         self.placed: list[WaitRow] = []
@@ -350,8 +350,11 @@ class NamedJobs:
         return len(jobs)
 
 
-def _releases(changes: Sequence[Change]) -> dict[str, Event]:
-    """Return the event of each job that the changes only release at once; nothing if there are fewer than `MANY`."""
+def _releases(changes: Sequence[Change], jobs: int) -> dict[str, Event]:
+    """Return the event of each job that the changes only release at once.
+
+    If there are fewer than `MANY`, return them only if they are all the `jobs`, and none comes back from a delay.
+    """
     if any(change.unless_feed_of for change in changes):  # the change feed must be read after all locks are held
         return {}
     events: dict[str, Event] = {}
@@ -361,4 +364,5 @@ def _releases(changes: Sequence[Change]) -> dict[str, Event]:
             others.add(move.job_id)
         events[move.job_id] = move.event
     found = {job_id: event for job_id, event in events.items() if job_id not in others}
-    return found if len(found) >= MANY else {}
+    are_new = len(found) == jobs and all(move.leaves != ADMIT_LATER for change in changes for move in change.moves)
+    return found if len(found) >= MANY or are_new else {}

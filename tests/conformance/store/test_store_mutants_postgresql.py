@@ -120,12 +120,7 @@ def finish_without_a_lock(patch: Patch) -> None:
 
 def batch_completed_whoever_runs_it(patch: Patch) -> None:
     """Bulk completion compares only the jobs' numbers."""
-    edited("changes.complete_held", "session = $2::bigint", "$2::bigint > 0", patch)
-
-
-def batch_waits_for_the_rest(patch: Patch) -> None:
-    """A transaction that has completed some jobs waits for the others."""
-    edited("finding.try_hands", "FOR UPDATE SKIP LOCKED", "FOR UPDATE", patch)
+    edited("changes.complete_held", "h.session = $5::bigint AND h.epoch = t.epoch AND h.hand = t.hand", "true", patch)
 
 
 def flagged_range_stays_plain(patch: Patch) -> None:
@@ -168,7 +163,6 @@ CAUGHT: list[tuple[Mutant, Check]] = [
     (tokens_not_drawn_in_the_jobs_order, check_jobs_are_taken_by_rank),
     (batch_completed_whoever_runs_it,
      finishing.test_a_large_batch_of_a_session_that_is_over_counts_for_who_runs_its_jobs),
-    (batch_waits_for_the_rest, concurrent.check_a_large_batch_holds_nothing_while_it_waits_for_a_job),
     (locked_once, moving.check_who_waited_for_a_job_has_locked_it),
     (read_before_the_lock, moving.check_a_finish_that_waited_sees_the_request_to_stop),
     (finish_without_a_lock, moving.check_a_finish_that_waited_sees_the_request_to_stop),

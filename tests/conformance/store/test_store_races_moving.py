@@ -140,7 +140,8 @@ def test_operation_behind_a_finish_sees_the_outcome(rig: Rig, count: int):
         operations = [Background(partial(other.await_end, "a")), Background(partial(third.cancel, "a"))]
         return [operation.is_done(WAIT_S) and operation.result for operation in operations]
 
-    record, answer = behind(rig.store, partial(rig.store.finish, session, ends(jobs)), both)
+    outcomes = [one._replace(result=b"1") for one in ends(jobs)]  # else PostgreSQL commits in the same round trip
+    record, answer = behind(rig.store, partial(rig.store.finish, session, outcomes), both)
     assert (record.state, answer) == (JobState.COMPLETED, CancelResult.TOO_LATE)
 
 

@@ -29,6 +29,13 @@ class Array:
         """Keep the values."""
         self.values = values
 
+    def __eq__(self, other: object) -> bool:
+        """Compare by value, so that a transaction finds the result of a call that it has sent ahead."""
+        return isinstance(other, type(self)) and self.values == other.values
+
+    def __hash__(self) -> int:
+        return len(self.values)
+
 
 class Ints(Array):
     """bigint[]."""

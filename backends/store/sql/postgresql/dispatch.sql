@@ -38,7 +38,8 @@ WHERE p.session = ?1::bigint AND p.pool = ?2::text
 INSERT INTO callboard_hands (hand, session, queue, pool, epoch, assigned_ms, taken_ms, pack, plain, first, till, alone)
 VALUES (nextval('callboard_hands_n'), ?1, ?2, ?3, ?4, ?5, ?5, ?6, ?7, 0, 1, 0)
 
--- Runs after the commit, so the job exists when its node is notified.
+-- Runs after the commit, so the job exists when its node is notified. The channel is empty for this process's own pool.
 -- name: notify
-SELECT pack, epoch, hand, pg_notify(?1::text, concat(?2::text, pack, ' ', epoch, ' ', hand, ' ', ?3::text))
+SELECT pack, epoch, hand,
+    CASE WHEN ?1::text <> '' THEN pg_notify(?1::text, concat(?2::text, pack, ' ', epoch, ' ', hand, ' ', ?3::text)) END
 FROM callboard_hands WHERE pack = ?4 AND (session = ?5 AND taken_ms IS NOT NULL) IS TRUE

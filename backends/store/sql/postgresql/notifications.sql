@@ -45,3 +45,9 @@ SELECT pg_notify(?1::text, t.topic) FROM unnest(?2::text[]) AS t (topic)
 -- For a process that informs the leader of epoch ?3 itself. A later leader either gets this, or begins after the commit.
 -- name: send_to_successor
 SELECT pg_notify(?1::text, ?2::text) FROM callboard_store WHERE one = 1 AND (epoch <> ?3::bigint OR owner <> ?4::text)
+
+-- The same after `changes.complete_held`, if one of its jobs is in the change feed. Other processes pass an epoch of 0.
+-- name: send_for_ended
+SELECT 'flows', pg_notify(?1::text, ?2::text) FROM callboard_store
+WHERE one = 1 AND CASE WHEN epoch <> ?3::bigint OR owner <> ?4::text THEN EXISTS (
+    SELECT 1 FROM callboard_packs WHERE pack = ANY (?5::bigint[]) AND (gate IS NOT NULL OR strpos(id, '~') > 0) IS TRUE) END

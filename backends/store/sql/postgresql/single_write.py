@@ -1,4 +1,4 @@
-"""Writes that take a single statement: the steps of one or several running jobs, and the push of one job.
+"""Writes that take a single statement: the steps or the completions of running jobs, and the push of one job.
 
 If a condition fails for any of them, the statement writes nothing and the general path takes over.
 """
@@ -13,10 +13,10 @@ from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import ABSENT, Put
 from callboard.core.leader.direct_dispatch import may_dispatch
 from callboard.core.leader.due import DUE_TOPIC
-from callboard.core.records import JobState
+from callboard.core.records import JobState, Outcome, OutcomeKind
 from callboard.core.storage.assignments import ASSIGNMENT_SPAN
 from callboard.core.storage.batches import shared_of
-from callboard.core.storage.ids import split_id
+from callboard.core.storage.ids import BATCH_SPAN, split_id
 from callboard.core.storage.placement import waits_for_others
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.store.sql.new_jobs import SingleRow
     from callboard.core.kv.values import Change
-    from callboard.core.records import NewJob
+    from callboard.core.records import Completed, NewJob
 
 _WRITE_FIELDS: Final = 3
 """The fields that a step's change sets: `writes`, `expects` and `run`."""
@@ -72,6 +72,21 @@ def _step_write(write: Change, test: Change) -> StepWrite | None:
     if index != position or (version == ABSENT and batch_id != job_id):  # a first step may have to split a range
         return None
     return StepWrite(job_id, batch_id, position, token.epoch, assignment, page, version, data, other.id)
+
+
+def completions(outcomes: Sequence[Outcome | Completed]) -> list[tuple[int, str, int, int]]:
+    """Return the rows of `changes.complete_held` if all are of distinct single jobs with nothing to store."""
+    rows: dict[int, tuple[int, str, int, int]] = {}
+    completed = OutcomeKind.COMPLETED
+    for one in outcomes:
+        if not (isinstance(one, Outcome) and one.kind is completed
+                and one.result is None and one.progress is None and one.state is None):
+            return []
+        ref, job_id, (epoch, seq) = one.held
+        if ref % BATCH_SPAN or seq % ASSIGNMENT_SPAN or ref in rows or split_id(job_id):
+            return []
+        rows[ref] = ref // BATCH_SPAN, job_id, epoch, seq // ASSIGNMENT_SPAN
+    return list(rows.values())
 
 
 # The push of a single job as one statement, in a transaction of its own or in a caller's. In any unusual case the

@@ -30,7 +30,7 @@ TURNS = {"node.turns"}
 SINGLE = {"producer.push_single", "producer.push_single_ready", "producer.push_single_waiting", "producer.wake_single",
           "producer.leader_waits", "producer.notify", "kv.write_steps"}
 SETTINGS = {"store.own_session", "store.caller_session", "store.set_session", "store.transaction_id"}
-ROUNDS = {"feed.joiners", "notifications.send_to_successor"}
+ROUNDS = {"feed.joiners", "notifications.send_to_successor", "notifications.send_for_ended"}
 LACKS = {
     "sqlite": {"notifications.wake", "notifications.missed", "notifications.send", "store.add_caller_counts",
                *POLLED, *WATCHED, *FOLDED, "prune.snapshot", "prune.connections", "prune.drop_counts",

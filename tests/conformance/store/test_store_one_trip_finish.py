@@ -1,0 +1,45 @@
+"""On PostgreSQL, one round trip completes single jobs. It has the same effects as the other stores' general path."""
+
+from __future__ import annotations
+
+import pytest
+from admissionkit import Leader, limited
+from notificationkit import Ear, await_end
+from workflowkit import jobs_of, step
+
+from callboard.backends.store.sql.node import NodePart
+from callboard.core.records import JobState, Outcome, OutcomeKind, UniqueUntil
+
+pytestmark = pytest.mark.parametrize("rig", ["memory", "postgresql"], indirect=True)
+
+
+def completed(jobs):
+    return [Outcome(job.held, OutcomeKind.COMPLETED) for job in jobs]
+
+
+def test_keys_are_freed_and_waiters_and_the_leader_are_notified(rig, monkeypatch):
+    rig.push("plain", "awaited")
+    rig.push("unique", unique="done")
+    rig.push("period", unique="period", unique_until=UniqueUntil.PERIOD, unique_period_s=60.0)
+    rig.store.push([*limited("keyed"), *jobs_of("flow", step("a"))])
+    Leader(rig).settle()
+    session = rig.node()
+    jobs = sorted(rig.run(session, 6), key=lambda job: job.id, reverse=True)
+    ears = await_end(rig, "awaited")[0], Ear(rig.another(), "flows")
+    monkeypatch.delattr(NodePart, "finish")
+    assert rig.store.finish(session, completed(jobs)) == (6, (), ())
+    assert all(ear.wait_notified() for ear in ears)
+    assert [one.job_id for one in rig.store.read_feed(rig.epoch, 10).feed] == ["~keyed", "flow~a"]
+    assert {(job.state, job.attempts) for job in rig.store.records([job.id for job in jobs])} == {
+        (JobState.COMPLETED, 1)}
+    assert (rig.counts().running, rig.counts().completed, rig.store.sessions()[0].held) == (0, 6, 0)
+    assert (rig.push("next", unique="done").new, rig.push("early", unique="period").new) == (1, 0)
+
+
+def test_stale_job_is_reported_and_the_others_complete_once(rig):
+    rig.push("a", "b")
+    session = rig.node()
+    first, second = rig.run(session, 2)
+    second = second._replace(token=second.token._replace(epoch=second.token.epoch + 1))
+    assert rig.store.finish(session, completed([first, second])).stale == (second.held,)
+    assert (rig.counts().completed, rig.state("b")) == (1, JobState.RUNNING)
