@@ -8,9 +8,12 @@ from __future__ import annotations
 import logging
 import math
 import selectors
+import socket
 import threading
 import time
 from collections import deque
+from contextlib import suppress
+from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
@@ -22,7 +25,7 @@ from callboard.core.errors import CodecError, StoreUnavailable
 from callboard.core.kv.groups import shared_keys, split_written
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from callboard.backends.relay.wire import Connection
     from callboard.core.kv.values import Change
@@ -34,6 +37,10 @@ STALL_S: Final = 0.25
 GATHER_MIN_S: Final = 0.001
 GATHER_MAX_S: Final = 0.002
 """After a commit of at least the minimum, the next waits as long for the same jobs, up to the maximum."""
+SLOW_S: Final = 0.002
+SLOW_COMMITS: Final = 16
+"""After so many slow commits in a row, as across a network, a second thread commits the next group meanwhile."""
+_STALL_POLL_S: Final = 0.01
 GROUP_MAX: Final = 64
 SOCKETS_MAX: Final = 500 if WINDOWS else math.inf
 """Windows can't wait for more than 512 at once."""
@@ -46,7 +53,7 @@ class GroupCommit:
         shared_at_s: The last time at which several writes shared a commit.
     """
 
-    def __init__(self, store: JobStore) -> None:
+    def __init__(self, store: JobStore, *, may_overlap: bool) -> None:
         """Start its threads. Raises OSError, or RuntimeError if they can't be started."""
         self._store = store
         self._waker = Waker()
@@ -55,13 +62,15 @@ class GroupCommit:
         self._connections: set[Connection] = set()
         self._new: deque[Connection] = deque()
         self._waiting: dict[Connection, Sequence[Change]] = {}
-        self._reading = threading.Lock()  # guards the selector, the sockets and `_waiting`
+        self._reading = threading.Lock()  # guards the selector, reads from the sockets, and `_waiting`
         self._active, self._closed = threading.Event(), threading.Event()
-        self._begun_s = math.inf
+        self._may_overlap, self._overlaps, self._slow_commits = may_overlap, threading.Event(), 0
+        self._begun_s: dict[int, float] = {}  # the commits in progress, by thread
         self.shared_at_s = -math.inf
         try:
             started(self._watch, "callboard-commits-watch")
-            started(self._run, "callboard-commits")
+            for number in range(1 + may_overlap):
+                started(partial(self._run, number), "callboard-commits")
         except RuntimeError:
             self.close()
             self._release()
@@ -81,6 +90,7 @@ class GroupCommit:
         """End all connections. A commit in progress ends first."""
         self._closed.set()
         self._active.set()
+        self._overlaps.set()
         self._waker.notify()
 
     def _release(self) -> None:
@@ -88,40 +98,47 @@ class GroupCommit:
             self._selector.close()
             self._waker.close()
             while self._connections:
-                self._connections.pop().close()
+                _shut_down(self._connections.pop())
 
-    def _run(self) -> None:
-        replies: dict[Connection, bytes] = {}
+    def _run(self, number: int) -> None:
+        """Read a group, commit it and reply, in turns with the other thread."""
+        group: dict[Connection, Sequence[Change]] = {}
         took_s = 0.0
         try:
-            while not self._closed.is_set():
+            while (not number or self._overlaps.wait()) and not self._closed.is_set():
                 with self._reading:
-                    self._gather(replies, took_s)
+                    if took_s >= GATHER_MIN_S and not self._overlaps.is_set():
+                        self._gather(set(group), min(took_s, GATHER_MAX_S))
+                    group.clear()
+                    while not self._waiting and not self._closed.is_set():
+                        self._read(None)
                     group = self._take_group()
-                begun_s = self._begun_s = time.monotonic()
-                if not self._active.is_set():
-                    self._active.set()
-                replies = dict(zip(group, self._commit(list(group.values())), strict=True)) if group else {}
-                self._begun_s, took_s = math.inf, time.monotonic() - begun_s
-                if self._reading.locked():  # by `_watch`
-                    self._waker.notify()
+                took_s = self._serve(group, number) if group else 0.0
         finally:
             self.close()
             self._release()
 
-    def _gather(self, replies: dict[Connection, bytes], took_s: float) -> None:
-        """Answer the last group, and wait for the next."""
-        expected = 0
-        if took_s >= GATHER_MIN_S:  # else jobs with short steps form two groups, and each step waits for two commits
-            self._read(0.0)
-            expected = min(GROUP_MAX, (len(replies) + len(self._waiting)) * 3 // 4)
-        for connection, reply in replies.items():
-            self._send(connection, reply)
-        until_s = time.monotonic() + min(took_s, GATHER_MAX_S)
+    def _serve(self, group: Mapping[Connection, Sequence[Change]], number: int) -> float:
+        """Commit a group and reply. Return the duration of the commit."""
+        self._begun_s[number] = time.monotonic()
+        if not self._active.is_set():
+            self._active.set()
+        replies = self._commit(list(group.values()))
+        took_s = time.monotonic() - self._begun_s.pop(number)
+        self._slow_commits = self._slow_commits + 1 if took_s >= SLOW_S else 0
+        if self._may_overlap and (is_slow := self._slow_commits >= SLOW_COMMITS) != self._overlaps.is_set():
+            (self._overlaps.set if is_slow else self._overlaps.clear)()
+        for connection, reply in zip(group, replies, strict=True):
+            _send(connection, reply)
+        return took_s
+
+    def _gather(self, answered: set[Connection], wait_s: float) -> None:
+        """Wait for most jobs to come back. Else they form two groups, and each short step waits for two commits."""
+        self._read(0.0)
+        expected = min(GROUP_MAX, len(answered.union(self._waiting)) * 3 // 4)
+        until_s = time.monotonic() + wait_s
         while len(self._waiting) < expected and time.monotonic() < until_s and not self._closed.is_set():
             self._read(until_s - time.monotonic())
-        while not self._waiting and not self._closed.is_set():
-            self._read(None)
 
     def _take_group(self) -> dict[Connection, Sequence[Change]]:
         group: dict[Connection, Sequence[Change]] = {}
@@ -151,21 +168,21 @@ class GroupCommit:
         while self._active.wait() and not self._closed.wait(STALL_S / 2):
             while self._is_stalled() and self._reading.acquire(blocking=False):
                 try:
-                    if self._is_stalled():
-                        self._read(0.0 if self._waiting else STALL_S)
+                    self._read(_STALL_POLL_S)
                     while self._waiting:
                         self._decline(next(iter(self._waiting)))
                 finally:
                     self._reading.release()
             self._active.clear()
-            if self._begun_s < math.inf or self._closed.is_set():
+            if self._begun_s or self._closed.is_set():
                 self._active.set()
 
     def _is_stalled(self) -> bool:
-        return time.monotonic() - self._begun_s > STALL_S and not self._closed.is_set()
+        latest_s = max(self._begun_s.copy().values(), default=math.inf)
+        return time.monotonic() - latest_s > STALL_S and not self._closed.is_set()
 
     def _read(self, timeout_s: float | None) -> None:
-        for key, _ in self._selector.select(timeout_s):
+        for key, _ in () if self._closed.is_set() else self._selector.select(timeout_s):
             if key.data is not None:
                 self._receive(key.data)
                 continue
@@ -191,17 +208,23 @@ class GroupCommit:
 
     def _decline(self, connection: Connection) -> None:
         self._waiting.pop(connection, None)
-        self._send(connection, DECLINED)
-
-    def _send(self, connection: Connection, reply: bytes) -> None:
-        try:
-            connection.sock.sendall(reply)  # it fits, since a connection has one small reply at a time
-        except OSError:  # as in `_receive`
-            self._drop(connection)
+        _send(connection, DECLINED)
 
     def _drop(self, connection: Connection) -> None:
         self._waiting.pop(connection, None)
-        if connection.open:
-            self._connections.discard(connection)
-            self._selector.unregister(connection.sock)
-            connection.close()
+        self._connections.discard(connection)
+        self._selector.unregister(connection.sock)
+        _shut_down(connection)
+
+
+def _send(connection: Connection, reply: bytes) -> None:
+    try:
+        connection.sock.sendall(reply)  # it fits, since a connection has one small reply at a time
+    except OSError:  # the next read drops it
+        _shut_down(connection)
+
+
+def _shut_down(connection: Connection) -> None:
+    """End a connection. Its descriptor closes with the last reference, since the other thread may be replying."""
+    with suppress(OSError):  # the other end has closed it
+        connection.sock.shutdown(socket.SHUT_RDWR)

@@ -99,7 +99,7 @@ class RelayNotifier:
     def _read(self, connection: Connection) -> None:
         with suppress(OSError):  # closed, by either end
             while True:
-                with suppress(TimeoutError):
+                with suppress(TimeoutError, BlockingIOError):
                     (number,) = connection.receive()
                     if (confirmed := self._unconfirmed.pop(number, None)) is None:
                         self._listeners.call(str(number))

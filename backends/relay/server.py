@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 _LOG: Final = logging.getLogger(__name__)
 STALL_S: Final = 5.0
 _RECENT_S: Final = 1.0
+_OVERLAP_POOL_MIN: Final = 6
 _READ_GROUP_MAX: Final = 16
 
 
@@ -46,6 +47,8 @@ class RelayServer:
         self._store = store
         self._greeting = frame(store.characteristics, [name for name in dir(store) if not name.startswith("_")])
         self._commits: GroupCommit | None = None
+        # SQLite has one writer, and a small pool would have no connection left for reads.
+        self._may_overlap = store.characteristics.name != "sqlite" and pool_size >= _OVERLAP_POOL_MIN
         self.writes = Lane(pool_size // 2, STALL_S)
         self.reads = Lane(pool_size // 2, STALL_S, self._read_group, _READ_GROUP_MAX)
         self._lock = threading.Lock()
@@ -99,7 +102,7 @@ class RelayServer:
         """Give a connection to the thread for shared commits. Return False if that can't take it now."""
         with self._lock, suppress(OSError, RuntimeError):  # out of descriptors or threads: writes commit alone
             if not self._is_closed:
-                self._commits = self._commits or GroupCommit(self._store)
+                self._commits = self._commits or GroupCommit(self._store, may_overlap=self._may_overlap)
                 return self._commits.adopt(connection)
         return False
 

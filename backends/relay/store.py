@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextvars
 import logging
 import socket
+import struct
 import threading
 import time
 from contextlib import contextmanager, suppress
@@ -30,7 +31,7 @@ from callboard.backends.relay.wire import (
 )
 from callboard.backends.store.pool import Pool
 from callboard.backends.store.refusals import StoreClosed
-from callboard.backends.system import peer_uid, user_id
+from callboard.backends.system import LINUX, peer_uid, user_id
 from callboard.backends.threads import started
 from callboard.core.errors import CodecError, PushOutcomeUnknown, StoreUnavailable, Unserialisable, WriteOutcomeUnknown
 from callboard.core.former_names import former_methods
@@ -240,7 +241,7 @@ class RelayStore(Composed):
                 _LOG.warning("this worker process can't reach its node at %s, and so opens store connections beyond "
                              "connections_max: %s", self._path, error)
             raise ConnectionRefusedError(str(error)) from error
-        connection.sock.settimeout(_INTERRUPT_S)
+        _limit_waits(connection.sock)
         return connection
 
     def _greet(self, connection: Connection) -> None:
@@ -258,6 +259,26 @@ class RelayStore(Composed):
                 raise ConnectionRefusedError("it runs another version of callboard: restart it")
 
 
+def _limit_waits(sock: socket.socket) -> None:
+    """Set `_INTERRUPT_S`. With Python's own timeout each call polls first, and gives up the interpreter lock twice."""
+    sock.settimeout(None if LINUX else _INTERRUPT_S)
+    for option in (socket.SO_RCVTIMEO, socket.SO_SNDTIMEO) if LINUX else ():
+        sock.setsockopt(socket.SOL_SOCKET, option, struct.pack("ll", 0, round(_INTERRUPT_S * 1e6)))
+
+
+def _round_trip(connection: Connection, unsent: memoryview) -> memoryview:
+    while True:
+        try:
+            while unsent:
+                unsent = unsent[connection.sock.send(unsent) :]
+            return connection.receive_body()
+        except BlockingIOError:  # the kernel's timeout
+            continue
+        except TimeoutError as error:
+            if error.args != ("timed out",):  # raised by a signal handler of the job
+                raise
+
+
 def _exchange(sockets: Pool[Connection], request: bytes, name: str) -> memoryview | None:
     """Return the node's reply, or None if nothing was sent: it can't be reached, or the request is too large."""
     if len(request) > REQUEST_MAX_BYTES:
@@ -266,15 +287,7 @@ def _exchange(sockets: Pool[Connection], request: bytes, name: str) -> memoryvie
     reply = None
     try:
         connection, _ = sockets.borrow(loan)
-        unsent = memoryview(request)
-        while reply is None:
-            try:
-                while unsent:
-                    unsent = unsent[connection.sock.send(unsent) :]
-                reply = connection.receive_body()
-            except TimeoutError as error:
-                if error.args != ("timed out",):  # raised by a signal handler of the job
-                    raise
+        reply = _round_trip(connection, memoryview(request))
     except OSError as error:
         if loan.connection is None:
             return None

@@ -70,7 +70,7 @@ class Relay:
         self.monkeypatch.setattr(self.rig.store, name, call)
 
     def arrived(self):
-        shared = list(self.server._commits._connections) if self.server._commits and self.sizes else []
+        shared = list(self.server._commits._new) if self.server._commits and self.sizes else []
         unread = sum(bool(one._buffer or readable(0.0, one.sock.fileno())) for one in shared)
         return len(self.sizes) + len(self.server.reads.waiting) + len(self.server.writes.waiting) + unread
 
@@ -176,8 +176,8 @@ def test_writes_to_one_entry_share_no_commit(relay):
 @in_memory
 def test_commit_waits_for_the_jobs_of_a_slow_commit(relay, monkeypatch):
     gather = commits.GroupCommit._gather
-    monkeypatch.setattr(commits, "GATHER_MAX_S", WAIT_S)
-    monkeypatch.setattr(commits.GroupCommit, "_gather", lambda self, replies, _: gather(self, replies, WAIT_S))
+    monkeypatch.setattr(commits, "GATHER_MIN_S", 0)
+    monkeypatch.setattr(commits.GroupCommit, "_gather", lambda self, answered, _: gather(self, answered, WAIT_S))
     relay.hold_first("apply_changes")
     writes = [relay.start(relay.store.apply_changes, claim(name), durable=True) for name in "abcd"]
     relay.go.set()
@@ -186,6 +186,20 @@ def test_commit_waits_for_the_jobs_of_a_slow_commit(relay, monkeypatch):
     eventually(lambda: relay.server._commits._waiting, WAIT_S, "the first has arrived")
     assert relay.store.apply_changes(claim("f"), durable=True) == first.result()
     assert relay.sizes == [1, 3, 2]
+
+
+@in_memory
+def test_slow_commits_overlap(relay, monkeypatch):
+    monkeypatch.setattr(commits, "SLOW_S", 0)
+    monkeypatch.setattr(relay.server, "writes", None)
+    relay.server._may_overlap = True
+    for number in range(commits.SLOW_COMMITS):
+        relay.store.apply_changes(claim(str(number)), durable=True)
+    relay.hold_first("apply_changes")
+    first = relay.threads.submit(relay.store.apply_changes, claim("a"), durable=True)
+    eventually(lambda: relay.sizes, WAIT_S, "the first has begun")
+    assert relay.store.apply_changes(claim("b"), durable=True).done == (True,)
+    assert not first.done()
 
 
 def test_shared_write_keeps_all_its_fields():
