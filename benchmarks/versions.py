@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import math
 import os
 import statistics
 import subprocess
@@ -126,8 +127,16 @@ def run(python: str, url: str, executor: str, options: argparse.Namespace, varia
     return dict(json.loads(output))
 
 
+def paired_ratio(this: list[float], other: list[float]) -> tuple[float, float, float]:
+    """Return the geometric mean of the turns' ratios, and the bounds at two standard errors from it."""
+    logs = [math.log(max(one, 1e-9) / max(two, 1e-9)) for one, two in zip(this, other, strict=True)]
+    error = 2 * statistics.stdev(logs) / math.sqrt(len(logs)) if len(logs) > 1 else math.inf
+    mean = statistics.mean(logs)
+    return math.exp(mean), math.exp(mean - error), math.exp(mean + error)
+
+
 def main() -> None:
-    """Measure in turns, and print medians and their ratio."""
+    """Measure in turns, and print medians and the ratio of neighbouring turns."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("other", help="the other checkout, installed (git worktree add FOLDER COMMIT; make install)")
     parser.add_argument("--stores", default="sqlite,redis", help="sqlite, redis, postgresql, mariadb; with commas")
@@ -157,10 +166,10 @@ def main() -> None:
             rows = []
             for figure, more in FIGURES.items():
                 other, this = ([one[figure] for one in found[who]] for who in ("other", "this"))
-                ratio = statistics.median(this) / statistics.median(other)
+                ratio, low, high = paired_ratio(this, other)
                 rows.append([figure, *(f"{statistics.median(values):,.2f} ({min(values):,.2f}-{max(values):,.2f})"
-                                       for values in (other, this)), f"{ratio:.2f}",
-                             "better" if (ratio > 1) == more else "worse"])
+                                       for values in (other, this)), f"{ratio:.2f} ({low:.2f}-{high:.2f})",
+                             "level" if low <= 1 <= high else "better" if (ratio > 1) == more else "worse"])
             print(f"\n{kind}, {executor}, {options.turns} turns\n")
             print(table(["figure", "other", "this", "ratio", ""], rows), flush=True)
 
