@@ -180,12 +180,16 @@ def commit_request(changes: Sequence[Change]) -> bytes | None:
     if not shared_keys(changes):
         return None
     try:
-        return framed(msgspec.msgpack.encode([
-            ([put for put in one.writes if isinstance(put, Put)],
-             [drop for drop in one.writes if isinstance(drop, Drop)],
-             one.expects, one.run, one.notify, one.owner) for one in changes]))
+        return framed(msgspec.msgpack.encode(list(map(_commit_fields, changes))))
     except (TypeError, ValueError, OverflowError):  # the store itself says what is wrong with it
         return None
+
+
+def _commit_fields(change: Change) -> tuple[object, ...]:
+    """Return what is sent of a change. Puts and drops travel apart, so it has only the last write of each entry."""
+    writes = {write[:2]: write for write in change.writes}.values()
+    return ([put for put in writes if isinstance(put, Put)], [drop for drop in writes if isinstance(drop, Drop)],
+            change.expects, change.run, change.notify, change.owner)
 
 
 def decode_commit(body: memoryview) -> list[Change] | None:

@@ -202,6 +202,13 @@ def test_slow_commits_overlap(relay, monkeypatch):
     assert not first.done()
 
 
+@in_memory
+def test_last_write_of_an_entry_counts(relay):
+    relay.store.apply_changes([Change([Drop("a", "kept"), Put("a", "kept", b"")])], durable=True)
+    relay.store.apply_changes([Change([Put("a", "gone", b""), Drop("a", "gone")])], durable=True)
+    assert [entry.id for entry in relay.store.read_entries([ByIds("a", ["kept", "gone"])]).entries[0]] == ["kept"]
+
+
 def test_shared_write_keeps_all_its_fields():
     change = Change([Put("a", "b", b"c", "d", 5, from_now=True), Put("a", "e", None), Drop("a", "f")],
                     [Expect("a", "b", 7, unexpired=True)], run=("job", (1, 2)), notify=("topic",), owner="owner")
