@@ -7,13 +7,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
+from callboard.backends.store.sql.completion import is_completion
 from callboard.backends.store.sql.new_jobs import single_row
 from callboard.backends.store.sql.versions import SCHEMA_VERSION
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import ABSENT, Put
 from callboard.core.leader.direct_dispatch import may_dispatch
 from callboard.core.leader.due import DUE_TOPIC
-from callboard.core.records import JobState, Outcome, OutcomeKind
+from callboard.core.records import JobState, Outcome
 from callboard.core.storage.assignments import ASSIGNMENT_SPAN
 from callboard.core.storage.batches import shared_of
 from callboard.core.storage.ids import BATCH_SPAN, split_id
@@ -77,10 +78,8 @@ def _step_write(write: Change, test: Change) -> StepWrite | None:
 def completions(outcomes: Sequence[Outcome | Completed]) -> list[tuple[int, str, int, int]]:
     """Return the rows of `changes.complete_held` if all are of distinct single jobs with nothing to store."""
     rows: dict[int, tuple[int, str, int, int]] = {}
-    completed = OutcomeKind.COMPLETED
     for one in outcomes:
-        if not (isinstance(one, Outcome) and one.kind is completed
-                and one.result is None and one.progress is None and one.state is None):
+        if not (isinstance(one, Outcome) and is_completion(one) and one.result is None):
             return []
         ref, job_id, (epoch, seq) = one.held
         if ref % BATCH_SPAN or seq % ASSIGNMENT_SPAN or ref in rows or split_id(job_id):
