@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import os
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pinned
 from kit import ROOT
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 CASES = ROOT / "tests" / "agents"
 
 
 def import_path() -> list[str]:
     """Return the folders of the libraries and of the scripted agents. The first call installs the libraries."""
-    (packages,) = Path(pinned.environment("agents")).parents[1].glob("lib/python*/site-packages")
-    return [str(packages), str(CASES)]
+    return [pinned.packages("agents"), str(CASES)]
 
 
 def variables(*more: Path) -> dict[str, str]:

@@ -27,6 +27,12 @@ def environment(lock: str) -> str:
     return str(home / "bin" / "python")
 
 
+def packages(lock: str) -> str:
+    """Return the folder with that environment's packages, for PYTHONPATH."""
+    (folder,) = Path(environment(lock)).parents[1].glob("lib/python*/site-packages")
+    return str(folder)
+
+
 def _install(lock: str, python: Path) -> None:
     """By uv, or where that knows no index (see the Makefile) by pip, which wants the interpreter before its command."""
     what = "--quiet", "--require-hashes", "-r", ROOT / "requirements" / f"{lock}.txt"
