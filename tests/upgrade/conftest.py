@@ -9,6 +9,7 @@ from functools import cache
 
 import old_version
 import pytest
+from kit import require
 from leftovers import MARK
 from servers import shared
 from stored_data import APPS, FILES, KINDS, PAYLOAD_KEY, load
@@ -74,3 +75,16 @@ def url(old_url):
 def env_of(tmp_path_factory):
     """From a release to the variables that make a Python run it."""
     return cache(lambda release: old_version.unpack(tmp_path_factory.mktemp(release), release))
+
+
+@pytest.fixture(scope="session")
+def source_of(tmp_path_factory):
+    """From a commit to a folder with its package."""
+    @cache
+    def lay_out(commit):
+        files = old_version.from_history(commit)
+        require(files, f"commit {commit} is not here: run the tests in a whole clone (`git fetch --unshallow`)")
+        old_version.lay_out(folder := tmp_path_factory.mktemp(commit), files)
+        return folder
+
+    return lay_out

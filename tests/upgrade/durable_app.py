@@ -1,4 +1,4 @@
-"""The jobs of `test_upgrade_durable.py`, for 1.0.0 and today's code. Each reports its effects in reports.txt."""
+"""The jobs of `test_upgrade_durable.py`, for releases and today's code. Each reports its effects in reports.txt."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ def deposit(cents: int) -> int:
 @durable
 def streaming() -> None:
     job = current_job()
-    job.step("first", job.emit, f"first on {version()}")
+    job.step("first", lambda: job.emit(f"first on {version()}"))
     job.emit("between")
     job.receive("go")
     job.step("second", job.emit, f"second on {version()}")
@@ -124,6 +124,33 @@ def catching() -> list:
     except callboard.StepFailed as error:
         caught.append(error.kind)
     return [*caught, step("catching invoice"), job.receive("go")]
+
+
+def bill(invoice: dict, _reason: Reason, seen: list, *, number: int) -> int:
+    seen.append(report(f"looping {invoice['id']}"))
+    return number
+
+
+@durable
+def looping() -> list:
+    """Has the kinds of arguments whose checksums 1.1.0 stored."""
+    job, billed = current_job(), []
+    for index, number in enumerate((7, 8, 9)):
+        if index == 2:
+            job.receive("go")
+        billed.append(job.step(f"bill {index}", bill, {"id": number}, Reason(number), [], number=number))
+        job.step(f"format {index}", lambda: str(number))  # noqa: B023 - it is called at once
+    return billed
+
+
+@durable
+def taking() -> list:
+    job = current_job()
+    job.publish("first", first := job.take("first"))
+    job.publish("status", "waiting")
+    taken = [first, job.take_many("pair", 2), job.receive("go"), job.take("last")]
+    job.publish("status", "done")
+    return taken
 
 
 @cache
@@ -147,7 +174,7 @@ def booking() -> list:
 def push_all() -> None:
     queue = callboard.connect()
     queue.push(sleeping.bind(), id="sleeping", queue="timers")
-    for function in (waiting, gathering, streaming, catching):
+    for function in (waiting, gathering, streaming, catching, looping):
         queue.push(function.bind(), id=function.__name__)
     for name in ("completing", "failing", "cancelled", "unsettled"):
         queue.push(saga.bind(name), id=name)
@@ -157,6 +184,10 @@ def push_all() -> None:
         queue.push(deposit.bind(cents), id=f"deposit-{cents}", serial="account")
     for job_id, name in (("waiting", "early"), ("waiting", "yes"), ("parent", "early"), ("family", "early")):
         queue.send(job_id, name, name)
+    if hasattr(queue, "post"):  # since 1.1.0
+        queue.push(taking.bind(), id="taking")
+        for message in ("tea", "milk", "rice", "salt"):
+            queue.post("taking", message)
     if SCHEME in DRIVERS:
         with engine().begin() as db:
             db.execute(sqlalchemy.text("CREATE TABLE ledger (line TEXT)"))

@@ -1,4 +1,4 @@
-"""Durable jobs that 1.0.0 left in mid-flight wake up on today's code, and end rightly without warnings."""
+"""Durable jobs that 1.0.0 or 1.1.0 left in mid-flight wake up on today's code, and end rightly without warnings."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from pathlib import Path
 import old_version
 import pytest
 from clikit import NodeProcess
-from kit import require
+from old_version import V1_0, V1_1
 from upgradekit import WAIT_S, becomes, reports, run_command
 
 import callboard
 
-RELEASE = "54a949fb"
 RESULTS = {
     "sleeping": None, "completing": None, "streaming": None, "parent": ["early", "go"],
     "waiting": ["early", "timed out", "yes", "waiting before on old", "go"],
     "gathering": ["gathering before on old", "go"],
     "catching": [402, "DeclinedError", "catching invoice on old", "go"],
-    "deposit-1": 1, "deposit-20": 21, "deposit-300": 321,
+    "looping": [7, 8, 9], "deposit-1": 1, "deposit-20": 21, "deposit-300": 321,
 }
+RESULTS_OF_1_1 = {"taking": ["tea", ["milk", "rice"], "go", "salt"]}
 EFFECTS = {
     "sleeping": ["before on old", "after on new"],
     "waiting": ["before on old"],
@@ -34,18 +34,11 @@ EFFECTS = {
     "cancelled": ["before on old", "undo 2 on new", "undo 1 on new"],
     "unsettled": ["before on old", "undo 2 on new", "undo 1 on new"],
     "family": ["undo child go on new", "undo parent on new"],
+    "looping": ["7 on old", "8 on old", "9 on new"],
     "deposit": ["1 on old", "20 on old", "300 on new"],
     "catching": ["card on old", "debit on old", "debit on old", "invoice on old"],
 }
-ANSWERED = ("waiting", "gathering", "completing", "failing", "streaming", "catching", "deposit-20")
-
-
-@pytest.fixture(scope="module")
-def old_source(tmp_path_factory):
-    files = old_version.from_history(RELEASE)
-    require(files, f"commit {RELEASE} is not here: run the tests in a whole clone (`git fetch --unshallow`)")
-    old_version.lay_out(folder := tmp_path_factory.mktemp(RELEASE), files)
-    return folder
+ANSWERED = ("waiting", "gathering", "completing", "failing", "streaming", "catching", "looping", "deposit-20")
 
 
 @contextmanager
@@ -77,7 +70,7 @@ def leave_in_mid_flight(env, answered):
     run("import durable_app; durable_app.push_all()")
     with running_node(env):
         becomes(awake, (2, []))
-    run("import callboard; callboard.connect().cancel('unsettled')")  # no leader of 1.0.0 sees this end
+    run("import callboard; callboard.connect().cancel('unsettled')")  # no old leader sees this end
 
 
 def visible_pieces(queue, job_id):
@@ -88,28 +81,38 @@ def visible_pieces(queue, job_id):
 
 
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize(("kind", "strict"), [
-    ("sqlite", ""), ("sqlite", "strict"), ("sealed", ""), ("postgresql", ""), ("mariadb", ""), ("redis", "")])
-def test_jobs_stored_by_1_0_0_end_rightly_without_warnings(kind, strict, old_source, empty_url):
+@pytest.mark.parametrize(("commit", "kind", "was_strict", "strict"), [
+    *((V1_0, kind, "", "") for kind in ("sqlite", "sealed", "postgresql", "mariadb", "redis")),
+    *((V1_1, kind, "strict", "strict") for kind in ("sealed", "postgresql", "redis")),
+    (V1_0, "sqlite", "", "strict"), (V1_1, "sqlite", "", ""), (V1_1, "mariadb", "", "strict")])
+def test_jobs_stored_by_a_release_end_rightly_without_warnings(commit, kind, was_strict, strict, source_of, empty_url):
+    old_source = source_of(commit)
     for program in ("side_app.py", "durable_app.py"):
         shutil.copy(old_version.HERE / program, ".")
     env = os.environ | {"OLD_SOURCE": f"{old_source}{os.sep}", "DATABASE_URL": empty_url}
     of_sql = {} if kind == "redis" else {"booking": ["first on old", "second on new"]}
-    leave_in_mid_flight(env | {"PYTHONPATH": str(old_source), "PYTHONDONTWRITEBYTECODE": ""}, (*ANSWERED, *of_sql))
+    more = of_sql | (RESULTS_OF_1_1 if commit == V1_1 else {})
+    leave_in_mid_flight(env | {"PYTHONPATH": str(old_source), "PYTHONDONTWRITEBYTECODE": "", "STRICT": was_strict},
+                        (*ANSWERED, *more))
 
-    queue, results = callboard.connect(), RESULTS | of_sql
+    expected = dict(EFFECTS)
+    if was_strict:  # a strict parent also undoes its completed child
+        expected["family"] = ["undo child go on new", "undo child early on new", "undo parent on new"]
+    queue, results = callboard.connect(), RESULTS | more
     with running_node(env | {"STRICT": strict}) as node:
         run_command("resume timers")
-        for job_id in (*ANSWERED, *of_sql, "parent"):
+        for job_id in (*ANSWERED, *more, "parent"):
             assert queue.send(job_id, "go", "go")
         for job_id in ("cancelled", "family"):
             queue.cancel(job_id)
         assert {job_id: queue.result(job_id, WAIT_S) for job_id in results} == results
         becomes(lambda: [job.id for job in queue.jobs() if job.state not in {"completed", "cancelled"}], ["failing"])
-        becomes(effects, EFFECTS)
+        becomes(effects, expected)
 
-    assert effects() == EFFECTS
+    assert effects() == expected
     assert (queue.job("failing").error, queue.state("account")) == ("refused", {"balance": 321})
+    if commit == V1_1:
+        assert [queue.query("taking", name, timeout=0) for name in ("first", "status")] == ["tea", "done"]
     assert visible_pieces(queue, "streaming") == ["first on old", "between", "second on new"]
     assert [event for event in node.events if event["event"] == "job.warning" or "unreadable" in event["event"]
             or (event["level"] in {"error", "critical"} and event.get("job") != "failing")] == []

@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 import old_version
-from kit import eventually, require
+from kit import eventually
 from side_cluster import DEADLINE_S, NEW, OLD, Cluster
 
 import callboard
@@ -25,13 +25,11 @@ def pair():
     """Stand in for the nodes' job."""
 
 
-def test_old_leader_wakes_a_reader_and_loses_no_message(empty_url, tmp_path_factory, monkeypatch):
-    require(files := old_version.from_history("54a949fb"), "commit 54a949fb is not here")
-    old_version.lay_out(source := tmp_path_factory.mktemp("old"), files)
+def test_old_leader_wakes_a_reader_and_loses_no_message(empty_url, source_of, monkeypatch):
     app = Path(shutil.copy(old_version.HERE / "side_app.py", "."))
     app.write_text(app.read_text() + READER)
     monkeypatch.setattr(posts, "wake_up", lambda *_: None)  # as for a job that is still falling asleep
-    with Cluster(source) as cluster, callboard.connect(empty_url) as queue:
+    with Cluster(source_of(old_version.V1_0)) as cluster, callboard.connect(empty_url) as queue:
         cluster.start_candidate(OLD, "leader")
         cluster.start_worker(NEW)
         reader = queue.post(pair.bind(), 1)

@@ -12,23 +12,18 @@ from pathlib import Path
 
 import old_version
 import pytest
-from kit import eventually, require
+from kit import eventually
 from side_cluster import BOTH, DEADLINE_S, NEW, OLD, OTHER, PROGRAMS, Cluster
 from upgradekit import reports
 
-NEIGHBOURS = ("097b9287", "54a949fb")
+NEIGHBOURS = ("097b9287", old_version.V1_0, old_version.V1_1)
 """The commits beside which today's code has to work."""
 KEY, LIMIT = "licence", 2
 
 
 @pytest.fixture(scope="session")
-def old_source(request, tmp_path_factory):
-    commit = getattr(request, "param", NEIGHBOURS[0])
-    files = old_version.from_history(commit)
-    require(files, f"commit {commit} is not here: run the tests in a whole clone (`git fetch --unshallow`)")
-    folder = tmp_path_factory.mktemp(commit)
-    old_version.lay_out(folder, files)
-    return folder
+def old_source(request, source_of):
+    return source_of(getattr(request, "param", NEIGHBOURS[0]))
 
 
 @pytest.fixture
@@ -173,7 +168,8 @@ class Work:
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(("kind", "old_source"), [
-    pytest.param("postgresql", NEIGHBOURS[1], marks=pytest.mark.smoke), ("redis", NEIGHBOURS[1]),
+    pytest.param("postgresql", NEIGHBOURS[2], marks=pytest.mark.smoke), ("redis", NEIGHBOURS[2]),
+    ("postgresql", NEIGHBOURS[1]), ("redis", NEIGHBOURS[1]),
     pytest.param("redis", NEIGHBOURS[0], marks=pytest.mark.smoke), ("postgresql", NEIGHBOURS[0]),
 ], indirect=["old_source"])
 def test_two_versions_share_all_work_while_the_leader_changes(cluster):
