@@ -72,7 +72,7 @@ class StoreHealth(NamedTuple):
             yield StoreWarning("connections", load.connections, threshold, (
                 f"{load.connections:,} of {load.connections_max:,} connections are in use: raise "
                 f"{load.connections_setting}, or lower the nodes' --connections-max"))
-        if 0 < (threshold := round(load.memory_max_bytes * SHARE_MAX)) <= load.memory_bytes:
+        if 0 < (threshold := round(load.memory_max_bytes * SHARE_MAX)) <= load.memory_bytes and not load.evicts_cache:
             yield StoreWarning("memory", load.memory_bytes, threshold, (
                 f"the server uses {load.memory_bytes >> 20:,} of {load.memory_max_bytes >> 20:,} MiB of memory; when "
                 "it is full, completed jobs are pruned early, and then pushes fail: raise maxmemory, retain less "

@@ -16,6 +16,7 @@ class ServerLoad(NamedTuple):
         garbage_max: The amount above which that is a problem.
         garbage_text: The warning for that.
         unchecked: What could not be read, and why.
+        evicts_cache: The server makes room by itself, so its memory may be full without harm.
     """
 
     connections: int = 0
@@ -29,6 +30,7 @@ class ServerLoad(NamedTuple):
     garbage_max: int = 0
     garbage_text: str = ""
     unchecked: str = ""
+    evicts_cache: bool = False
 
 
 class UpkeepStore(Protocol):

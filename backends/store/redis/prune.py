@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -135,16 +136,24 @@ class PrunePart(Part):
     def server_load(self) -> ServerLoad:
         try:
             info = info_of(self._client, (b"clients", b"memory"))
+            evicts = self._evicts_cache(info)
         except Refused as error:
             return ServerLoad(unchecked=f"connections and memory: the user needs the right +info ({error})")
         clients, clients_max, used, most = (
             int(info.get(name, "0")) for name in ("connected_clients", "maxclients", "used_memory", "maxmemory"))
-        return ServerLoad(clients, clients_max, "maxclients", used, most,
+        return ServerLoad(clients, clients_max, "maxclients", used, most, evicts_cache=evicts,
                           unchecked="" if clients_max else "connections: the server does not report their limit")
+
+    def _evicts_cache(self, memory: Mapping[str, str]) -> bool:
+        """Return True while the server has other programs' keys that it evicts to make room."""
+        return memory.get("maxmemory_policy", "").startswith("volatile-") and any(
+            re.search(r"\bexpires=[1-9]", one) for one in info_of(self._client, (b"keyspace",)).values())
 
     def _keep_within_memory(self) -> None:
         try:
             memory = info_of(self._client, (b"memory",))
+            if self._evicts_cache(memory):
+                return
         except (StoreUnavailable, Refused) as error:  # INFO may be denied; a push frees memory if it is full
             _LOG.debug("the server's memory is not known: %s", error)
             return

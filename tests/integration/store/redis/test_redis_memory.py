@@ -10,6 +10,7 @@ from rediskit import POOL, client, opened
 
 from callboard.core.errors import StoreUnavailable
 from callboard.core.kv.values import Change, Put
+from callboard.core.monitoring.store_health import read_health
 from callboard.core.records import (
     Assignment,
     Held,
@@ -115,3 +116,17 @@ def test_completed_jobs_with_steps_give_way_to_a_push(server: RedisServer, caplo
         with pytest.raises(StoreUnavailable, match="memory is full"):
             push(store, *[f"more{number}" for number in range(COUNT)])
         assert not store.jobs(JobState.COMPLETED, None, 1)
+
+
+def test_warm_cache_costs_no_arguments_and_no_warning(server: RedisServer):
+    with opened(server.url) as store, client(server) as admin:
+        epoch = store.begin_term(TermClaim("c", "redis", 1, "boot"))
+        push(store, "done")
+        finish(store, epoch)
+        admin.config_set("maxmemory-policy", "volatile-lru")
+        admin.set("page", BIG * 100, ex=3_600)
+        bound(server, 1 << 20)
+        store.prune(epoch, 100)
+        assert (kept(store), list(read_health(store).warnings())) == (["done"], [])
+        admin.persist("page")
+        assert [one.kind for one in read_health(store).warnings()] == ["memory"]
