@@ -69,7 +69,10 @@ def _describe(report: EraseReport, *, dry_run: bool) -> str:
     if live := sum(jobs for state, jobs in report.jobs.items() if state not in _ENDED):
         lines.append(f"{count(live, 'live job')}: cancelled first, and stopped if running; no compensation runs")
     lines += _listed("keys that stay, as they may be others' too (--key erases one)", report.shared_keys)
-    lines += _listed("others' workflows and parents that stay (--job erases one)", report.shared_jobs)
+    lines += _listed("jobs that stay, as they may be others' too (--job erases one)", report.shared_jobs)
+    lines += _listed("other spellings, whose jobs stay", report.similar)
+    if not (report.jobs or report.states or report.pending):
+        lines.append("no job has exactly this name; it takes no wildcards")
     return "\n".join(map(printable, [*lines, *report.pending]))
 
 

@@ -30,7 +30,7 @@ def customer_of(tenant: object, tag: object, serial: object, jobs: Sequence[str]
     given = [one for one in (tenant, tag, serial) if one is not None]
     if len(given) != 1:
         raise InvalidArgument("erase takes exactly one of tenant, tag and serial; for several, erase each in turn")
-    if not isinstance(given[0], str) or not given[0]:
+    if not isinstance(given[0], str) or not given[0].strip():
         raise InvalidArgument(f"a tenant, tag or serial key is a string that is not empty, unlike {quoted(given[0])}")
     if isinstance(jobs, str) or isinstance(keys, str):
         raise InvalidArgument("erase takes jobs and keys as lists of strings")
@@ -47,8 +47,8 @@ def erase(store: JobStore, customer: Customer, by: str, timeout_s: float, *, dry
     report = Erasure(store, customer).run(time.sleep, timeout_s)
     jobs, by = sum(report.jobs.values()), printable(by)[:BY_MAX]
     _LOG.info("admin command: %s erased a customer's data, with %d job(s)", by, jobs)
-    if report.pending or report.shared_keys or report.shared_jobs:
-        _LOG.warning("the erasure has left data that is shared or still in use: see its report")
+    if report.pending or report.shared_keys or report.shared_jobs or report.similar:
+        _LOG.warning("the erasure has left data that is shared, still in use or under a similar name: see its report")
     try:
         if jobs or report.states or report.keys or report.schedules:
             record(store, Changed(ERASE, by=by, number=jobs))

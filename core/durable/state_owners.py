@@ -14,12 +14,14 @@ from callboard.core.kv.kinds import STATE
 from callboard.core.kv.values import Put
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Collection
 
 OWNERS: Final = "owners"
 SUFFIX: Final = "\nowners"
 """Follows the key in the entry's id. No key has a line break."""
-_SEEN_MAX: Final = 40
+EXACT: Final = b"exact"
+"""The label of a job whose tags are also recorded as they were written. Version 1.1 has them only in lower case."""
+_SEEN_MAX: Final = 80
 
 
 class Owners(NamedTuple):
@@ -36,10 +38,20 @@ class Owners(NamedTuple):
     seen: frozenset[bytes]
 
 
-def labels_of(tenant: str | None, tags: Iterable[str]) -> frozenset[bytes]:
+def labels_of(tenant: str | None, tags: Collection[str]) -> frozenset[bytes]:
     """Return the digests of a job's tenant and tags."""
+    exact = {EXACT, *(_digest(f"exact {tag}") for tag in tags)} if tags else set[bytes]()
+    return folded_labels_of(tenant, tags) | exact
+
+
+def folded_labels_of(tenant: str | None, tags: Collection[str]) -> frozenset[bytes]:
+    """Return those labels that ignore the case of tags."""
     names = [*([f"tenant {tenant}"] if tenant else []), *(f"tag {tag.lower()}" for tag in tags)]
-    return frozenset(sha256(name.encode(errors="surrogatepass")).digest()[:12] for name in names)
+    return frozenset(map(_digest, names))
+
+
+def _digest(name: str) -> bytes:
+    return sha256(name.encode(errors="surrogatepass")).digest()[:12]
 
 
 def after_save(before: Owners | None, labels: frozenset[bytes], *, is_new: bool) -> Owners | None:

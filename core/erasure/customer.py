@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.body import read_body
-from callboard.core.durable.state_owners import labels_of
+from callboard.core.durable.state_owners import EXACT, folded_labels_of, labels_of
 from callboard.core.limits.wait_lists import about_of, serial_key, tenant_and_keys
 from callboard.core.storage.ids import FLOW_NAME
 
@@ -31,12 +31,21 @@ class Customer:
     def _name(self) -> re.Pattern[str]:
         whole = self.tag or self.serial
         name = self.tenant or re.split("[:=]", whole, maxsplit=1)[-1] or whole
-        return re.compile(rf"(?<![^\W_]){re.escape(name)}(?![^\W_])", re.IGNORECASE if self.tag else 0)
+        return re.compile(rf"(?<![^\W_]){re.escape(name)}(?![^\W_])")
 
     @cached_property
     def labels(self) -> frozenset[bytes]:
         """The labels by which a state records this customer."""
         return labels_of(self.tenant, [self.tag] if self.tag else [])
+
+    @cached_property
+    def folded_labels(self) -> frozenset[bytes]:
+        """Those labels that it shares with the same tag in another case."""
+        return folded_labels_of(self.tenant, [self.tag] if self.tag else [])
+
+    def may_be_named_in(self, text: str) -> bool:
+        """Return True as `is_named_in` does, but ignore case."""
+        return re.search(self._name.pattern, text, re.IGNORECASE) is not None
 
     def is_named_in(self, text: str) -> bool:
         """Return True if the tenant, or the part of the tag or key after its colon, is a whole word of the text."""
@@ -50,15 +59,20 @@ class Customer:
         """Return True for another tenant's job, which stays even if this one has started it."""
         return bool(self.tenant) and tenant_and_keys(key_spec)[0] not in (None, self.tenant)
 
-    def has_job(self, job: JobRecord | NewJob) -> bool:
-        """Return True if the job itself is marked as the customer's. Raises CodecError."""
-        if job.id in self.jobs or self.has_key_spec(job.gate):
-            return True
-        if not job.body or not (self.tag or job.name == FLOW_NAME):
-            return False
-        options = read_body(job.body).options
-        return (self.tag.lower() in map(str.lower, options.get("tags") or ())
-                or ("tenant" in options and options["tenant"].name == self.tenant))
+    @property
+    def name(self) -> str:
+        """The tenant, tag or serial key."""
+        return self.tenant or self.tag or self.serial
+
+    def spellings_in(self, job: JobRecord | NewJob) -> set[str]:
+        """Return the job's tenant, tags or serial key that equal the name, case and spaces aside. Raises CodecError."""
+        names = [] if self.tag else [tenant_and_keys(job.gate)[0] if self.tenant else serial_key(job.gate)]
+        if job.body and self.tag:
+            names += read_body(job.body).options.get("tags") or ()
+        elif job.body and self.tenant and job.name == FLOW_NAME and (
+                tenant := read_body(job.body).options.get("tenant")):
+            names.append(tenant.name)
+        return {name for name in names if name and name.strip().lower() == self.name.strip().lower()}
 
 
 def keys_in(key_spec: bytes | None) -> list[str]:
@@ -68,11 +82,12 @@ def keys_in(key_spec: bytes | None) -> list[str]:
 
 
 class KeyUsers(NamedTuple):
-    """The keys of the customer's stored jobs, and those of all others."""
+    """The keys of the customer's stored jobs, those of all others, and the other spellings of its name."""
 
     customer: Customer
     own: set[str]
     others: set[str]
+    similar: set[str]
 
     def owns_key(self, key: str) -> bool:
         """Return True if a key or prefix is the customer's.
@@ -86,14 +101,19 @@ class KeyUsers(NamedTuple):
         """Return True if only the customer's jobs have saved a state, as far as that was recorded."""
         if owners is None or self._is_given(key):
             return self.owns_key(key)
-        return (bool(owners.common & self.customer.labels) and key not in self.others
-                and (owners.is_complete or self.customer.is_named_in(key)))
+        customer, is_named = self.customer, self.customer.is_named_in(key)
+        if key in self.others or not (owners.is_complete or is_named):
+            return False
+        if EXACT in owners.common or not customer.tag:
+            return bool(customer.labels) and customer.labels <= owners.common
+        is_ambiguous = self.similar or (customer.may_be_named_in(key) and not is_named)
+        return customer.folded_labels <= owners.common and (key in self.own or not is_ambiguous)
 
     def may_share_state(self, key: str, owners: Owners | None) -> bool:
         """Return True if a state may hold data of the customer."""
-        if owners is not None and owners.seen & self.customer.labels:
+        if owners is not None and owners.seen & self.customer.folded_labels:
             return True
-        return key in self.own or self.customer.is_named_in(key)
+        return key in self.own or self.customer.may_be_named_in(key)
 
     def _is_given(self, key: str) -> bool:
         return bool(key) and (key == self.customer.serial or key in self.customer.keys)

@@ -58,7 +58,7 @@ class KeySearch:
         candidates = {*names, *users.own, *map(Names(()).of, users.own)} - self.shared
         self.keys = set(filter(users.owns_key, candidates)) | self.states
         self.stored = (self.keys & names) - self.states
-        self.shared |= set(filter(users.customer.is_named_in, names - self.keys))
+        self.shared |= set(filter(users.customer.may_be_named_in, names - self.keys))
         self._inboxes: dict[str, bool] = {}  # by box: whether its reader is erased too
         for box, head in inbox.key_inboxes(store):
             key = about_of(head.key_spec).serial

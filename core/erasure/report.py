@@ -16,9 +16,10 @@ class EraseReport:
         schedules: The names of the cron entries that go.
         files: The number of files in `CALLBOARD_RESULTS`.
         shared_keys: Keys that stay, as they may be others' too. Pass those that are not as `keys`.
-        shared_jobs: Others' workflows and parent jobs that stay, and may have received the customer's data. Pass those
-            that are to go as `jobs`.
+        shared_jobs: Others' workflows and parent jobs that stay, and may have received the customer's data; also jobs
+            that may have a `similar` tag instead. Pass those that are to go as `jobs`.
         pending: The reasons why the erasure is not complete, each with its remedy. Empty if it is.
+        similar: The names that differ from the given one only in case or spaces. Their jobs stay.
     """
 
     jobs: dict[str, int] = field(default_factory=dict[str, int])
@@ -29,3 +30,4 @@ class EraseReport:
     shared_keys: tuple[str, ...] = ()
     shared_jobs: tuple[str, ...] = ()
     pending: tuple[str, ...] = ()
+    similar: tuple[str, ...] = ()

@@ -145,7 +145,7 @@ class Erasure:
         for part in in_parts(job_ids, PAGE):
             store.erase(part, found.until_ms)
         if tag:  # a job whose arguments were pruned is found only by the index
-            self._unindex(ids, tags.all_lists(store, tag) if is_all else ())
+            self._unindex(ids, tags.all_lists(store, tag) if is_all and not found.users.similar else ())
         tombstones = [one for one in found.tombstones if one.id in ids or one.unique_key in keys.keys]
         for page in list(in_parts(tombstones, PAGE)) or [()]:  # at least one call, which makes all the above durable
             store.erase((), found.until_ms, page)
@@ -161,12 +161,15 @@ class Erasure:
         if self._found.unreadable:
             pending.append(f"{self._found.unreadable:,} job(s) are encrypted, and may hide more: repeat the command "
                            "with their payload key in CALLBOARD_PAYLOAD_KEY")
+        if (similar := sorted(self._found.users.similar)) and not (self._jobs or self._states):
+            pending.append(f"no job has exactly {self._customer.name!r}, but some have {similar[0]!r}: if that is the "
+                           "same customer, erase it by that name")
         jobs = Counter(state.name.lower() for job_id, state in self._jobs.items()
                        if state is not JobState.FORGOTTEN and job_id not in left)
         return EraseReport(
             dict(jobs), _sorted(self._states), _sorted(self._keys - self._states), _sorted(self._schedules),
             len(self._files), _sorted(self._shared_keys), _sorted(self._shared_jobs - self._jobs.keys()),
-            tuple(pending))
+            tuple(pending), tuple(similar))
 
 
 def _reason(job_ids: Collection[str], text: str) -> list[str]:

@@ -47,7 +47,7 @@ class JobSearch:
         found_by: The job that led to each one that is not itself marked as the customer's.
         debounced: Those of `jobs` that have no row yet.
         tombstones: Those of `jobs`, and those with a unique key that may be the customer's.
-        shared: Others' workflows and parents that have a job of the customer.
+        shared: Others' workflows and parents that have a job of the customer, and jobs whose tag is in doubt.
         needed: The customer's jobs whose result such a workflow may still pass on.
         unreadable: The number of jobs that this process can't decrypt.
     """
@@ -59,7 +59,8 @@ class JobSearch:
         self._hooks: dict[str, dict[str, _Job]] = defaultdict(dict)  # by the job whose approval they announce
         self.jobs: dict[str, JobState] = {}
         self.found_by: dict[str, str] = {}
-        self.users = KeyUsers(customer, set(), set())
+        self.users = KeyUsers(customer, set(), set(), set())
+        self._ambiguous: set[str] = set()
         self.unreadable = 0
         self.schedules = [row for row in store.schedules() if any(map(self._is_own, (row.job, *row.steps)))]
         self.debounced = self._scan()
@@ -74,10 +75,15 @@ class JobSearch:
 
     def _is_own(self, job: JobRecord | NewJob) -> bool:
         self.unreadable += job.body.startswith(SEALED)
+        customer = self._customer
+        if job.id in customer.jobs or customer.has_key_spec(job.gate):
+            return True
         try:
-            return self._customer.has_job(job)
+            spellings = customer.spellings_in(job)
         except CodecError:  # encrypted, which is reported, or damaged, and so without tags
             return False
+        self.users.similar.update(spellings - {customer.name})
+        return customer.name in spellings
 
     def _may_be_own(self, one: Tombstone) -> bool:
         key = one.unique_key
@@ -88,9 +94,12 @@ class JobSearch:
         store, customer = self._store, self._customer
         indexed, of_workflows = tags.all_ids(store, customer.tag) if customer.tag else (set[str](), set[str]())
         unseen, debounced = indexed | customer.jobs, set[str]()
+        trimmed: list[JobRecord] = []  # their arguments and tags were pruned
         for job in _all_jobs(store):
-            is_own = self._is_own(job) or (not job.body and job.id in indexed)  # its arguments and tags were pruned
-            self._visit(job.id, _Job(job.state, job.gate), is_own=is_own, is_workflow=job.name == FLOW_NAME)
+            if (is_own := self._is_own(job)) or job.body or job.id not in indexed:
+                self._visit(job.id, _Job(job.state, job.gate), is_own=is_own, is_workflow=job.name == FLOW_NAME)
+            else:
+                trimmed.append(job)
             unseen.discard(job.id)
             if job.name.startswith(HOOK_PREFIX) and not customer.excludes(job.gate):
                 with suppress(CodecError):  # as in `_is_own`
@@ -99,6 +108,18 @@ class JobSearch:
                 debounced.add(job.id)
         gone = {job_id: _Job() for job_id in sorted(unseen)}
         gone |= {flow: _Job() for flow in map(flow_of, of_workflows) if flow not in self._workflows[flow]}
+        if self.users.similar:  # the index ignores case, so it can't tell whose these are
+            self._ambiguous = {*gone, *(job.id for job in trimmed)} - customer.jobs
+            gone = {job_id: job for job_id, job in gone.items() if job_id not in self._ambiguous}
+        for job in trimmed:
+            self._visit(job.id, _Job(job.state, job.gate), is_own=job.id not in self._ambiguous,
+                        is_workflow=job.name == FLOW_NAME)
+        self._visit_removed(gone)
+        return debounced
+
+    def _visit_removed(self, gone: dict[str, _Job]) -> None:
+        """Add these pruned jobs of the customer, and those that their tombstones mark."""
+        store, customer = self._store, self._customer
         for one in store.tombstones():
             removed = _Job(key_spec=one.key_spec)
             if one.id in gone or customer.has_key_spec(one.key_spec):
@@ -109,7 +130,6 @@ class JobSearch:
             taken = store.job_states(part)  # the id may be another job's by now
             for job_id in (job_id for job_id in part if job_id not in taken):
                 self._visit(job_id, gone[job_id], is_own=True)
-        return debounced
 
     def _visit(self, job_id: str, job: _Job, *, is_own: bool, is_workflow: bool = False) -> None:
         if is_workflow or is_member(job_id):
@@ -166,7 +186,7 @@ class JobSearch:
 
     def _shared(self) -> set[str]:
         parents = {link.parent for part in in_parts(list(self.jobs)) for link in parents_of(self._store, part).values()}
-        return {*map(flow_of, self.jobs), *parents} - self.jobs.keys()
+        return {*map(flow_of, self.jobs), *parents, *self._ambiguous} - self.jobs.keys()
 
     def _needed(self) -> set[str]:
         unfinished = {flow for flow in self.shared

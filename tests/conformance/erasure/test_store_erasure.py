@@ -12,6 +12,7 @@ import callboard
 from callboard import current_job
 from callboard.actors.minute_stats import record_waiting
 from callboard.core.definitions.hooks import hooks
+from callboard.core.durable.state_owners import folded_labels_of
 from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure
 from callboard.core.errors import StoreUnavailable, UsageError
@@ -21,7 +22,7 @@ from callboard.core.storage.retention import RetentionRule
 from callboard.core.storage.stored_retention import read_settings, set_rule
 from callboard.runtime.cause_counter import CauseCounter
 
-TENANT, TAG, SERIAL = Customer(tenant="acme"), Customer(tag="Customer:acme"), Customer(serial="chat:acme")
+TENANT, TAG, SERIAL = Customer(tenant="acme"), Customer(tag="customer:acme"), Customer(serial="chat:acme")
 
 
 @callboard.job(name="erasure.save")
@@ -140,6 +141,31 @@ def test_state_of_pruned_jobs_goes_unless_others_have_saved_it(engine, customer)
     report = erase(engine, customer)
     assert (report.states, report.shared_keys) == (("conversation:1",), ("stock",))
     assert (traces(engine, "conversation"), engine.queue.state("stock")) == ([], {"a": True, "b": True})
+
+
+@pytest.mark.parametrize("is_pruned", [False, True])
+@pytest.mark.parametrize("saved_by", ["today", "1.1.0"])
+def test_tag_in_another_case_is_another_customer(engine, saved_by, is_pruned, monkeypatch):
+    if saved_by == "1.1.0":
+        monkeypatch.setattr("callboard.backends.executors.durable.entity_state.labels_of", folded_labels_of)
+    keys = {"xY": "account:xY", "xy": "account:xy"} if saved_by == "1.1.0" else {"xY": "one", "xy": "two"}
+    for name, key in keys.items():
+        engine.queue.push(save.bind(name), id=f"saves-{key}", serial=key, tags=[f"customer:{name}"])
+    engine.work()
+    if is_pruned:
+        prune_all(engine)
+    erase(engine, Customer(tag="customer:xY"))
+    assert [engine.queue.state(key) for key in keys.values()] == [{}, {"xy": True}]
+    assert len(engine.queue.jobs(tag="customer:xy")) == (not is_pruned)
+
+
+@pytest.mark.parametrize("customer", [Customer(tag="customer:ACME"), Customer(tenant="acme ")], ids=["tag", "tenant"])
+def test_misspelt_name_erases_nothing_and_says_so(engine, customer):
+    job_id = engine.queue.push(tagged.bind("acme"), tenant="acme")
+    report = erase(engine, customer)
+    assert (report.jobs, report.similar) == ({}, (customer.name.strip().lower(),))
+    assert "erase it by that name" in report.pending[0]
+    assert [job.id for job in engine.queue.jobs(tag="customer:acme")] == [job_id]
 
 
 def test_limit_stays_unless_it_names_the_customer_who_alone_uses_it(engine):
