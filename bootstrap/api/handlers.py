@@ -17,7 +17,7 @@ from callboard.api.link_pages import approval_forms, form, page
 from callboard.api.problems import LOG, Refusal, field_errors, invalid, refusal_of
 from callboard.api.pushes import push_job
 from callboard.api.webhooks import event_value, ping_response
-from callboard.core.checks import NAME_MAX
+from callboard.core.checks import NAME_MAX, single_values
 from callboard.core.durable.children import children_of
 from callboard.core.durable.events import REASON_MAX, Reach, checked_reply, read_question
 from callboard.core.errors import JobFailed, NotFound, QueueError, QueueFull, ResultLost, ResultTimeout
@@ -102,9 +102,13 @@ async def status(call: Call) -> Response:
     return json_response(await call.service.run(lambda: jobs.status_of(call.service.client.store, _job(call))))
 
 
+def _query(call: Call) -> dict[str, str]:
+    return single_values(call.request.query_params.multi_items())
+
+
 def _result_query(call: Call) -> _ResultQuery:
     try:
-        return msgspec.convert(dict(call.request.query_params), _ResultQuery, strict=False)
+        return msgspec.convert(_query(call), _ResultQuery, strict=False)
     except msgspec.ValidationError as error:
         raise invalid(*field_errors("", error)) from error
 
@@ -246,7 +250,7 @@ async def why(call: Call) -> Response:
 async def list_approvals(call: Call) -> Response:
     """Return a page of the open approvals that the token covers."""
     try:
-        first = msgspec.convert(dict(call.request.query_params), _PageQuery, strict=False).first
+        first = msgspec.convert(_query(call), _PageQuery, strict=False).first
     except msgspec.ValidationError as error:
         raise invalid(*field_errors("", error)) from error
 

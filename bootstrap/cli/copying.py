@@ -25,6 +25,7 @@ from callboard.core.monitoring.changes import Changed, record
 from callboard.core.records import JobState
 from callboard.core.storage.retention import REDIS_RETENTION
 from callboard.core.text.printable import printable
+from callboard.core.text.typed import bare_address
 from callboard.stores import open_store
 
 if TYPE_CHECKING:
@@ -93,7 +94,7 @@ def adopt_files(*, yes: bool, as_json: bool, **flags: Any) -> None:
 
 
 def _target(argument: str | None) -> str:
-    if argument and has_secret(argument):
+    if argument and has_secret(bare_address(argument)):
         raise InvalidArgument("TARGET_URL carries a password, which every user of this machine can read in the list of "
                               f"processes: use {TARGET_ADDRESS}, or {TARGET_ADDRESS}_FILE")
     if not (address := argument or address_of_environment(TARGET_ADDRESS)):

@@ -2,27 +2,29 @@
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from callboard.cli.options import EXIT_CODES, client_of, json_option, store_options
-from callboard.cli.output import echo, echo_json, warnings_as_hints
+from callboard.cli.output import echo, echo_json, hint, warnings_as_hints
 from callboard.cli.tables import table
 from callboard.config.sources import Config
-from callboard.core.storage.retention import STORE, age_text
+from callboard.core.checks import did_you_mean
+from callboard.core.storage.retention import STORE, RetentionRule, age_text
 from callboard.core.text.printable import printable, quoted
-from callboard.core.text.typed import duration_s
+from callboard.core.text.typed import age_s
 
 if TYPE_CHECKING:
     from callboard.client import Client
 
-_VALUES = ("completed", "completed_max", "completed_min_age", "failed", "failed_max", "ids", "state")
+_FIELDS = {field.removesuffix("_s"): field for field in RetentionRule._fields}
 
 
 def _age_s(text: str) -> float:
     """Parse an age. It needs a unit, since `30` that was meant as days would delete nearly everything."""
-    if (found := duration_s(text)) is None:
+    if (found := age_s(text)) is None:
         raise click.BadParameter(f"{quoted(text)} is not an age with a unit, such as 90s, 12h or 30d")
     return found
 
@@ -38,9 +40,12 @@ def _age_s(text: str) -> float:
 @click.option("--state", type=_age_s, metavar="AGE", help="Remove entity states that are unchanged for this long.")
 @click.option("--key", metavar="KEY", help="Apply --state only to this serial key, or to a prefix such as 'cart:*'.")
 @click.option("--reset", is_flag=True, help="Return the values that are not given to their defaults.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be deleted.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @store_options
 @json_option
-def retention(queue: str | None, key: str | None, *, reset: bool, as_json: bool, **flags: Any) -> None:
+def retention(queue: str | None, key: str | None, *, reset: bool, dry_run: bool, yes: bool, as_json: bool,
+              **flags: Any) -> None:
     """Show or set how long ended jobs are kept. It applies to the store, one queue, or entity states.
 
     \b
@@ -50,14 +55,39 @@ def retention(queue: str | None, key: str | None, *, reset: bool, as_json: bool,
       callboard retention --state 30d --key 'cart:*'
       callboard retention payments --reset
 
-    Values that are not given stay as they are. A shorter retention also removes what is already stored.
+    Values that are not given stay as they are. A shorter retention also removes what is already stored: the
+    command says what that is, and on a terminal it asks first.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    given = {name: value for name in _VALUES if (value := flags.pop(name)) is not None}
-    client = client_of(Config(flags), create=bool(given))
+    given = {name: value for name in _FIELDS if (value := flags.pop(name)) is not None}
+    client = client_of(Config(flags), create=bool(given) and not dry_run)
     if given or reset:
-        with warnings_as_hints():
-            client.set_retention(queue, key=key, reset=reset, **given)
+        deleted = _deletions(client, queue, key, given, reset=reset)
+        if deleted:
+            hint("\n  ".join([f"this {'would delete' if dry_run else 'deletes'}:", *map(printable, deleted)]))
+        if dry_run:
+            hint("nothing was changed" if deleted else "this would delete nothing sooner; nothing was changed")
+        else:
+            if deleted and not yes and sys.stdin.isatty():
+                click.confirm("Shorten the retention? Deleted data can't be restored.", abort=True, err=True)
+            with warnings_as_hints():
+                client.set_retention(queue, key=key, reset=reset, **given)
+    if queue is not None and queue not in (known := [one.queue for one in client.store.counts()]):
+        hint(printable(f"note: there is no queue {quoted(queue)} yet{did_you_mean(queue, known)}"))
     _show(client, queue, as_json=as_json)
+
+
+def _deletions(client: Client, queue: str | None, key: str | None, given: dict[str, Any], *, reset: bool) -> list[str]:
+    """Validate a change, and return what it deletes."""
+    from callboard.core.cluster.command_check import check_command  # noqa: PLC0415 - as in options.client_of
+    from callboard.core.messages import SetRetention  # noqa: PLC0415 - as above
+    from callboard.core.storage.stored_retention import read_settings  # noqa: PLC0415 - as above
+    from callboard.reads.retention import deletions  # noqa: PLC0415 - as above
+
+    settings = read_settings(client.store)
+    rule = RetentionRule() if reset else settings.rule(queue, key)
+    rule = rule._replace(**{_FIELDS[name]: value for name, value in given.items()})
+    check_command(SetRetention(queue, key, *rule))
+    return list(deletions(client.store, settings, settings.with_rule(queue, key, rule)))
 
 
 def _show(client: Client, only: str | None, *, as_json: bool) -> None:
@@ -76,5 +106,5 @@ def _show(client: Client, only: str | None, *, as_json: bool) -> None:
            for name, one in {**queues, "(default)": whole}.items()], right=("MAX", "FAILED MAX"))
     echo(f"\nids of ended jobs: {age_text(whole.ids_s)}")
     echo(f"entity state: {age_text(whole.state_s)}")
-    for key, age_s in keys.items():
-        echo(f"entity state of {printable(key)}: {age_text(age_s)}")
+    for key, state_s in keys.items():
+        echo(f"entity state of {printable(key)}: {age_text(state_s)}")

@@ -20,7 +20,7 @@ from starlette.routing import Route
 from callboard.backends.executors.django_db import django_connections, uses_django
 from callboard.client import Client
 from callboard.config.settings import DEFAULT_STORE
-from callboard.core.checks import did_you_mean
+from callboard.core.checks import did_you_mean, single_values
 from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.durable.restarts import RestartRefused
 from callboard.core.errors import Conflict, InvalidArgument, NotFound, QueueError, Unavailable, UnknownOption
@@ -238,7 +238,7 @@ class Site:
             *([Route("/sign-in", self._ask_name), Route("/sign-in", self._sign_in, methods=["POST"]),
                Route("/sign-out", self._sign_out, methods=["POST"])] if self._passwords else []),
         ], middleware=[Middleware(Rules, hosts=names)], exception_handlers={
-            RefusedError: _refused, UsersFileError: _refused})
+            RefusedError: _refused, UsersFileError: _refused, InvalidArgument: _refused})
 
     async def _file(self, request: Request) -> Response:
         found = self._files.get(request.path_params["name"])
@@ -274,7 +274,7 @@ class Site:
 
     def _context(self, request: Request, person: Person) -> PageContext:
         return PageContext(self._client, self._reads.round(), self._kept, self._tasks, person, Times.of(request),
-                           Links.of(request), dict(request.query_params))
+                           Links.of(request), single_values(request.query_params.multi_items()))
 
     async def _page(self, path: str, answer: Callable[[str, Request, PageContext], Response],
                     request: Request) -> Response:
@@ -418,7 +418,8 @@ def _cookie(request: Request, to: Links) -> dict[str, Any]:
 
 def _refused(_: Request, why: Exception) -> Response:
     """Return the reason as plain text, so that an administrator can see what is wrong with a broken users file."""
-    return PlainTextResponse(str(why), 503 if isinstance(why, UsersFileError) else 403)
+    status = 503 if isinstance(why, UsersFileError) else 400 if isinstance(why, InvalidArgument) else 403
+    return PlainTextResponse(str(why), status)
 
 
 async def _form(request: Request) -> dict[str, str]:
@@ -428,9 +429,10 @@ async def _form(request: Request) -> dict[str, str]:
         body += part
         if len(body) > FORM_MAX_BYTES:
             return {}
-    fields: dict[str, str] = {}
-    for name, value in parse_qsl(body.decode("utf-8", "replace"), keep_blank_values=True):
-        fields[name] = f"{fields[name]} {value}" if name == "id" and name in fields else value
+    pairs = parse_qsl(body.decode("utf-8", "replace"), keep_blank_values=True)
+    fields = single_values((name, value) for name, value in pairs if name != "id")
+    if ids := [value for name, value in pairs if name == "id"]:
+        fields["id"] = " ".join(ids)
     return fields
 
 

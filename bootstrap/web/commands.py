@@ -61,8 +61,10 @@ def _targets(context: PageContext, fields: Mapping[str, str]) -> Sequence[Target
     if ids := fields.get("id", "").split()[:TICKED_MAX]:
         tokens = {record.id: record.token for record in context.client.store.records(ids)}
         return [Target(job_id, tokens.get(job_id)) for job_id in ids]
+    if not fields.get("q", "").strip():
+        raise InvalidArgument("no job is selected: give an id or a search")
     scanned = int(fields["looked"]) if fields.get("looked", "").isdecimal() else SCAN_MAX
-    found = find(context, fields.get("q", ""), min(scanned, SCAN_MAX), scan_s=math.inf).targets
+    found = find(context, fields.get("q", ""), min(scanned, SCAN_MAX), scan_s=math.inf).checked_targets()
     return found[: _given(fields, "jobs", len(found))]
 
 

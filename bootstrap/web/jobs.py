@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.checks import NAME_MAX
 from callboard.core.error_record import read_error
-from callboard.core.errors import NotFound
+from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.limits.wait_lists import key_of_list
-from callboard.core.monitoring.search import SEARCH_MAX, Term, fits, terms_of, typed, words_of
+from callboard.core.monitoring.search import Term, fits, terms_of, typed, words_of
 from callboard.core.monitoring.sleepers import is_asleep
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.records import JobState
@@ -282,8 +282,11 @@ def narrower(context: PageContext, query: Query, jobs: Sequence[JobRecord]) -> l
 
 def _finds(context: PageContext, text: str, job: JobRecord) -> bool:
     """Return True if the query finds the job. Some names and values can't be written in a query."""
-    query = Query.of(text)
-    return len(text) <= SEARCH_MAX and query.covers(job) and query.matches(context, job)
+    try:
+        query = Query.of(text)
+    except InvalidArgument:
+        return False
+    return query.covers(job) and query.matches(context, job)
 
 
 def wider(context: PageContext, query: Query) -> list[SearchLink]:

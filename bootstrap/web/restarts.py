@@ -76,7 +76,7 @@ def _preview(context: PageContext, bulk: Bulk) -> tuple[BulkReport, bool]:
     """Return the dry run for as many matches as a form has room for, and whether there may be more."""
     found = find(context, field(context.query, "q"), SCAN_MAX, context.query.get("after", ""), math.inf)
     report, room_bytes = BulkReport(), _IDS_MAX_BYTES
-    for target in reversed(found.targets):
+    for target in reversed(found.checked_targets()):
         if len(report.done) >= TICKED_MAX or room_bytes <= 0:
             return report, True
         bulk.run(JobFilter(ids=(target.id,)), dry_run=True, report=report)

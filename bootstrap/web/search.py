@@ -10,12 +10,13 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
+from callboard.core.checks import single_values
 from callboard.core.definitions.argument_keys import stored_tag
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv.values import LIST_NAME_MAX, NUMBER_MAX
 from callboard.core.limits.wait_lists import tenant_and_keys
-from callboard.core.monitoring.job_filter import JobFilter, filter_of
-from callboard.core.monitoring.search import Term, fits, pairs_of, terms_of
+from callboard.core.monitoring.job_filter import JobFilter, filter_of, tags_of
+from callboard.core.monitoring.search import SEARCH_MAX, Term, fits, pairs_of, terms_of
 from callboard.core.records import JobState, PageMark
 from callboard.core.storage import tags
 from callboard.reads.jobs import STATES, count_jobs, records_by_id, scan_newest, view_of
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
 CONDITIONS: Final = ("since", "until", "step")
 _OF_STEP: Final = ("step_state", "result")
 """The keys that `JobFilter` decides; the latter only beside `step`."""
+_NEVER_EMPTY: Final = frozenset({"", "state", "queue", "name", "id", "tag", "tenant", "version", *CONDITIONS})
 _TEXT_MAX: Final = 2_000
 _TAGS_MAX: Final = 4
 """The maximum terms looked up in the tag index."""
@@ -76,12 +78,14 @@ class Query:
 
     @classmethod
     def of(cls, text: str) -> Query:
-        """Parse a query. An unknown state matches nothing."""
+        """Parse a query. An unknown state matches nothing. Raises InvalidArgument."""
+        _check_terms(text)
         terms = terms_of(text)
         named: Mapping[str, str] = {term.key: term.pattern for term in terms}
         queue = next((word.partition(":")[2] for word in text.split() if word.startswith("queue:")), "")
         whole = queue and "*" not in queue and '"' not in queue
-        rest = tuple(term for term in terms if term.key != "state" and not (whole and term.key == "queue"))
+        rest = tuple(term for term in terms
+                     if term.key != "state" and not (whole and term == ("queue", queue.lower())))
         as_tags = {term: _as_tag(*pair) for term, pair in zip(terms, pairs_of(text), strict=True)}
         keys = CONDITIONS + _OF_STEP * ("step" in named)
         return cls(text.strip(), named.get("state", ""), queue if whole else None, rest, as_tags,
@@ -115,6 +119,27 @@ class Query:
         sees = context.person.sees
         texts = _texts(context.shown(job) if sees else job, sees=sees)
         return all(_is_so(term, self.as_tags[term], texts) for term in terms)
+
+    def other_case_in(self, job: JobRecord) -> str:
+        """Return the job's tag or tenant that a term names in another case, or an empty string."""
+        if not self.terms:
+            return ""
+        typed = {value if key in {"", "tag"} else f"{key}:{value}" for key, value in pairs_of(self.text)}
+        names = {*tags_of(job), f"tenant:{tenant_and_keys(job.gate)[0] or ''}"}
+        unmatched = {one.lower() for one in typed - names}
+        return min((name for name in names if name.lower() in unmatched), default="")
+
+
+def _check_terms(text: str) -> None:
+    """Refuse a query of which a part would be ignored, since the buttons act on all that it finds."""
+    if len(text.strip()) > SEARCH_MAX:
+        raise InvalidArgument(f"a search has at most {SEARCH_MAX} characters")
+    pairs = pairs_of(text)
+    for key, value in pairs:
+        if key in _NEVER_EMPTY and not value.strip():
+            raise InvalidArgument(f"the term {key or 'in quotes'} is empty: give it a value, or leave it out")
+    single = ("state", "queue", *CONDITIONS, *(_OF_STEP if "step" in dict(pairs) else ()))
+    single_values((key, value) for key, value in pairs if key in single and not (key == "queue" and "*" in value))
 
 
 def _as_tag(key: str, value: str) -> str:
@@ -160,6 +185,7 @@ class Found(NamedTuple):
         tag: The tag that was looked up in the index, or "".
         tag_whole: True if all index entries for that tag were read.
         steps: The step that the query names, by the id of each displayed job.
+        other_case: A tag or tenant that matched only because a search ignores case, or "".
     """
 
     shown: tuple[JobRecord, ...]
@@ -170,6 +196,14 @@ class Found(NamedTuple):
     tag: str = ""
     tag_whole: bool = False
     steps: Mapping[str, StepView] = MappingProxyType({})
+    other_case: str = ""
+
+    def checked_targets(self) -> tuple[Target, ...]:
+        """Return the matches for a command. Raises InvalidArgument, since case may tell two customers apart."""
+        if self.other_case:
+            raise InvalidArgument(f"the search also finds jobs with {self.other_case!r}, which differs in case from "
+                                  "what you typed: type it exactly, tick the jobs, or use the command line")
+        return self.targets
 
 
 def find(context: PageContext, text: str, scan_max: int = SCAN_MAX, after: str = "",
@@ -208,6 +242,7 @@ class _Search:
     until_s: float
     skip: int
     scanned: int = 0
+    other_case: str = ""
     shown: list[JobRecord] = field(default_factory=list["JobRecord"])
     targets: dict[str, Target] = field(default_factory=dict[str, Target])
     steps: dict[str, StepView] = field(default_factory=dict[str, "StepView"])
@@ -224,7 +259,7 @@ class _Search:
         only_mark = marks.get(self.query.state) if len(marks) == 1 else None
         return Found(tuple(map(self.context.shown, self.shown)), tuple(self.targets.values()), self.scanned,
                      only_mark or (_SEVERAL + urlencode(marks) if marks else ""), not marks, tag,
-                     bool(tag) and _INDEX not in marks, self.steps)
+                     bool(tag) and _INDEX not in marks, self.steps, self.other_case)
 
     def _share(self, marks: dict[str, str]) -> None:
         """Divide the scan budget among the states that have more jobs."""
@@ -258,6 +293,7 @@ class _Search:
                     self.shown.append(job)
                     self.steps |= {job.id: step} if step else {}
                 self.targets[job.id] = Target(job.id, job.token)
+                self.other_case = self.other_case or self.query.other_case_in(job)
 
 
 def _first_marks(store: JobStore, query: Query) -> dict[str, str]:

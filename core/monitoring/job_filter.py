@@ -17,7 +17,7 @@ from callboard.core.execution.steps import step_name
 from callboard.core.limits.wait_lists import is_of_tenant
 from callboard.core.monitoring.search import SEARCH_MAX, Term, fits
 from callboard.core.records import JobState
-from callboard.core.text.typed import duration_s
+from callboard.core.text.typed import age_s
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -27,6 +27,12 @@ if TYPE_CHECKING:
 STATES: Final = {state.name.lower(): state for state in JobState if state is not JobState.FORGOTTEN}
 STEP_STATES: Final = ("done", "failed", "open")
 _COMPARISON: Final = re.compile(r"\s*([\w.-]*)\s*(<=|>=|!=|<|>|=)\s*(.*)", re.DOTALL)
+_UNIX_TIME: Final = re.compile(r"\d{9}")
+_WORD: Final = re.compile(r"[\w*.:/@+#-]+")
+_STRAY_SYNTAX: Final = re.compile(
+    r"""^[=~(\[{]|[<>&|,;"`\u201c-\u201e]|\B['\u2018\u2019]|[\s!~]=|^!|(^|\s)(and|or|not|in|is|like)\s""",
+    re.IGNORECASE)
+"""Quotes, lists and operators of other query languages."""
 _ORDERS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _MISSING: Final = object()
 Time = datetime | timedelta | float | str
@@ -78,10 +84,11 @@ class JobFilter(NamedTuple):
                 and (self.since_ms is None or self.since_ms <= job.pushed_ms)
                 and (self.until_ms is None or job.pushed_ms < self.until_ms)
                 and (self.tenant is None or is_of_tenant(job.gate, self.tenant))
-                and (self.tag is None or self.tag in _tags_of(job)))
+                and (self.tag is None or self.tag in tags_of(job)))
 
 
-def _tags_of(job: JobRecord) -> list[str]:
+def tags_of(job: JobRecord) -> list[str]:
+    """Return a job's tags, or none if its body can't be read."""
     with suppress(CodecError):
         return list(read_body(job.body).options.get("tags", ()))
     return []
@@ -92,6 +99,9 @@ def filter_of(conditions: Mapping[str, Any], now_ms: Callable[[], int]) -> JobFi
     for key in conditions:
         _one_of(key, Conditions.__annotations__, "condition")
     given = {key: value for key, value in conditions.items() if value is not None}
+    for key, value in given.items():
+        if isinstance(value, str) and not value.strip():
+            raise InvalidArgument(f"the condition {key} is empty: give it a value, or leave it out")
     if "step" not in given and given.keys() & {"step_state", "result"}:
         raise InvalidArgument("a step's state or result needs the step's name: give the step too")
     for key in given.keys() & {"tenant", "version"}:
@@ -99,7 +109,7 @@ def filter_of(conditions: Mapping[str, Any], now_ms: Callable[[], int]) -> JobFi
     for key in given.keys() & {"since", "until"}:
         given[f"{key}_ms"] = _instant_ms(given.pop(key), key, now_ms)
     checks: dict[str, Callable[[Any], object]] = {
-        "state": lambda state: STATES[_one_of(state, STATES, "state")], "tag": lambda tag: tag and stored_tag(tag),
+        "state": lambda state: STATES[_one_of(state, STATES, "state")], "tag": stored_tag,
         "step": step_name, "step_state": lambda state: _one_of(state, STEP_STATES, "step state"), "result": _predicate,
         "ids": lambda ids: tuple(dict.fromkeys(map(lookup_id, several(ids, "ids"))))}
     given.update({key: check(given[key]) for key, check in checks.items() if key in given})
@@ -115,19 +125,22 @@ def _one_of(word: str, known: Iterable[str], what: str) -> str:
 
 def _instant_ms(time: Time, what: str, now_ms: Callable[[], int]) -> int:
     if isinstance(time, str):
-        if (age_s := duration_s(time)) is not None:
-            return _instant_ms(age_s, what, now_ms)
-        try:
-            time = datetime.fromisoformat(time)
-        except ValueError:
-            raise InvalidArgument(f"{what} is an age such as 2h or a time such as 2026-03-01T14:00Z, not "
-                                  f"{time!r:.60}") from None
-        time = time.replace(tzinfo=time.tzinfo or UTC)
+        time = _parse_time(time.strip(), what)
     if not isinstance(time, datetime):
         return now_ms() - round(seconds(time, what) * 1000)
     if time.utcoffset() is None:
         raise InvalidArgument(f"{what} must have a time zone, unlike {time.isoformat(' ')}")
     return round(time.timestamp() * 1000)
+
+
+def _parse_time(text: str, what: str) -> float | datetime:
+    if (ago_s := age_s(text)) is not None:
+        return ago_s
+    if not _UNIX_TIME.match(text):  # some of those would pass as a date without dashes
+        with suppress(ValueError):
+            time = datetime.fromisoformat(text)
+            return time.replace(tzinfo=time.tzinfo or UTC)
+    raise InvalidArgument(f"{what} is an age such as 2h or a time such as 2026-03-01T14:00Z, not {text!r:.60}")
 
 
 def _predicate(condition: object) -> Callable[[Any], bool]:
@@ -139,12 +152,20 @@ def _predicate(condition: object) -> Callable[[Any], bool]:
     if len(condition) > SEARCH_MAX:
         raise InvalidArgument(f"a condition on a result has at most {SEARCH_MAX} characters")
     path, sign, text = found.groups() if (found := _COMPARISON.fullmatch(condition)) else ("", "=", condition)
-    expected: object = text
-    with suppress(ValueError, RecursionError):
-        expected = json.loads(text)
+    expected = _operand(text.strip(), sign)
     if sign in _ORDERS and _number(expected) is None:
         raise InvalidArgument(f"{sign} compares a result with a number, not with {text!r:.60}")
     return lambda result: (value := _field(result, path)) is not _MISSING and _compares(value, sign, expected)
+
+
+def _operand(text: str, sign: str) -> object:
+    """Parse the value of a comparison. After `!=` a misread one would select every job, so that takes only a word."""
+    with suppress(ValueError, RecursionError):
+        return json.loads(text, parse_constant=str)
+    if _WORD.fullmatch(text) or (sign == "=" and text and not _STRAY_SYNTAX.search(text)):
+        return text
+    raise InvalidArgument(f"{text!r:.60} after {sign} is not one value: a condition on a result is one comparison with "
+                          'a word or with JSON, such as status!=paid, cents<1500 or reason="card declined"')
 
 
 def _field(value: Any, path: str) -> object:

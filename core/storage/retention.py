@@ -94,6 +94,12 @@ class RetentionSettings(NamedTuple):
         """Return what is set for exactly this queue, this key, or the store."""
         return (self.keys.get(key) if key else self.queues.get(queue or STORE)) or RetentionRule()
 
+    def with_rule(self, queue: str | None, key: str | None, rule: RetentionRule) -> RetentionSettings:
+        """Return the settings with the rule of this queue, this key or the store replaced. An empty one is removed."""
+        rules = {**self.keys, key: rule} if key else {**self.queues, queue or STORE: rule}
+        rules = {name: one for name, one in rules.items() if one != RetentionRule()}
+        return self._replace(keys=rules) if key else self._replace(queues=rules)
+
     def of(self, defaults: Retention, queue: str = STORE) -> Retention:
         """Return the limits that apply to a queue."""
         found = defaults._replace(**{limit: value for rule in (self.rule(), self.rule(queue))

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from callboard.core.errors import InvalidArgument
+
 _UNSEEN: Final = "\ufeff\u200b"
 """The byte-order mark, and the zero-width space found in text copied from web pages."""
 _QUOTES: Final = ("'", '"')
@@ -47,3 +49,15 @@ def duration_s(text: str) -> float | None:
     while found := _DURATION.match(text, position):
         total, position = total + float(found[1]) * _UNITS_S[found[2].lower()], found.end()
     return total if position and not text[position:].strip() else None
+
+
+def may_mean_months(text: str) -> bool:
+    """Return True for a duration such as `6M`, which is months to Grafana and systemd. `1H30M` can only be minutes."""
+    return (first := _DURATION.match(text)) is not None and first[2] == "M"
+
+
+def age_s(text: str) -> float | None:
+    """Parse an age that selects or deletes, as `duration_s` does. Raises InvalidArgument if it may mean months."""
+    if may_mean_months(text):
+        raise InvalidArgument(f"{text!r:.40} may be minutes or months: write m for minutes, or days such as 180d")
+    return duration_s(text)

@@ -20,8 +20,9 @@ from callboard.core.limits.stored_admission import put_ticket
 from callboard.core.monitoring.store_health import read_health
 from callboard.core.records import JobState, OutcomeKind, QueueLimits, Ticket
 from callboard.core.storage.retention import RetentionRule, stored_ttl_s
-from callboard.core.storage.stored_retention import RETENTION, set_rule
+from callboard.core.storage.stored_retention import RETENTION, read_settings, set_rule
 from callboard.core.storage.unused_queues import drop_if_unused
+from callboard.reads.retention import deletions
 
 DAY_S = 86_400
 
@@ -203,3 +204,21 @@ def test_plan_steps_and_tags_of_a_failed_workflow_follow_the_setting(rig: Rig):
     assert (rig.counts().delayed, leader.entries("plan")) == (0, [])
     leader.prune(45)
     assert leader.entries("tagged") == []
+
+
+def test_preview_counts_what_a_shorter_retention_then_deletes(rig):
+    leader = Leader(rig)
+    leader.set("kept", completed_s=DAY_S)
+    leader.set(key="cart:*", state_s=30)
+    leader.cancel("q", "ab")
+    leader.cancel("kept", "c")
+    rig.clock.advance(120)
+    leader.cancel("q", "d")
+    old = read_settings(rig.store)
+    assert list(deletions(rig.store, old, old.with_rule(None, None, RetentionRule(60, state_s=DAY_S)))) == [
+        "completed and cancelled jobs of queues without a rule older than 1m: 2 now",
+        "entity states that are unchanged for 1d"]
+    assert list(deletions(rig.store, old, old.with_rule("q", None, RetentionRule(2 * DAY_S, 1)))) == [
+        "completed and cancelled jobs of q beyond the newest 1, of 3 now"]
+    leader.set(completed_s=60)
+    assert leader.prune(1) == "cd"

@@ -1,0 +1,38 @@
+"""The refusal of options that select and are empty or repeated. click would keep the last value, without a word."""
+
+from __future__ import annotations
+
+from copy import copy
+from typing import Final
+
+import click
+
+SELECTING: Final = frozenset({
+    "--state", "--queue", "--name", "--version", "--tag", "--tenant", "--serial", "--key", "--job", "--node-id",
+    "--since", "--until", "--step", "--step-state", "--result", "--from", "--about", "--actor", "--event",
+    "--completed", "--completed-max", "--completed-min-age", "--failed", "--failed-max", "--ids"})
+_CONFIGURING: Final = frozenset({"push", "node", "doctor", "web", "api", "service"})
+"""The commands in which such options set a value, and a later one overrides an earlier one."""
+
+
+def check_single_values(command: click.Command, args: list[str], parent: click.Context) -> None:
+    """Raise click.UsageError if a selecting option is empty, or has two values where it takes one."""
+    if isinstance(command, click.Group) or not _CONFIGURING.isdisjoint((command.name, parent.command.name)):
+        return
+    options = [param for param in command.params if SELECTING.intersection(param.opts)]
+    probe = copy(command)
+    probe.params = [_repeatable(param) if param in options else param for param in command.params]
+    context = click.Context(probe, parent, command.name, resilient_parsing=True)
+    given, _, _ = probe.make_parser(context).parse_args(list(args))
+    for option in options:
+        flag, values = option.opts[-1], list(dict.fromkeys(map(str, given.get(option.name or "", ()))))
+        if not all(map(str.strip, values)):
+            raise click.UsageError(f"{flag} is empty: give it a value, or leave it out", context)
+        if len(values) > 1 and not option.multiple:
+            raise click.UsageError(f"{flag} takes one value, but got {values[0]!r:.60} and {values[1]!r:.60}", context)
+
+
+def _repeatable(option: click.Parameter) -> click.Parameter:
+    option = copy(option)
+    option.multiple = True
+    return option
