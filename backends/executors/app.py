@@ -6,7 +6,8 @@ import importlib
 import os
 import sys
 import threading
-from typing import TYPE_CHECKING, Final
+from functools import cache
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -37,6 +38,32 @@ def import_app(app: Sequence[str], path: Sequence[str]) -> None:
                 importlib.import_module(name)
     finally:
         IMPORTING.clear()
+
+
+def import_django_urls() -> Exception | None:
+    """Import the URLs of a Django project that is set up, and so the tasks of its views. Return what that raised.
+
+    A failure is not fatal: a worker may lack a package or a setting that only views need.
+    """
+    apps = sys.modules.get("django.apps")
+    if apps is None or not apps.apps.ready or not getattr(sys.modules["django.conf"].settings, "ROOT_URLCONF", None):
+        return None
+    return _import_urls()
+
+
+@cache  # a module that failed half-way would define its jobs twice
+def _import_urls() -> Exception | None:
+    try:
+        patterns: list[Any] = [importlib.import_module("django.urls").get_resolver()]
+        seen: set[int] = set()  # URLs may include themselves
+        for pattern in patterns:
+            if id(pattern) not in seen:
+                seen.add(id(pattern))
+                if isinstance(pattern, sys.modules["django.urls"].URLResolver):
+                    patterns.extend(pattern.url_patterns)
+    except Exception as error:  # noqa: BLE001 - from user code; the caller reports it
+        return error
+    return None
 
 
 def _run_script(path: str, name: str) -> None:

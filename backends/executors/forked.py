@@ -6,7 +6,6 @@ import contextlib
 import os
 import signal
 import socket
-import threading
 from typing import TYPE_CHECKING
 
 from callboard.backends.executors import linux
@@ -45,11 +44,3 @@ def run_child(fds: list[int], ident: int, settings: ChildSettings, output: Outpu
     for fd in (memory_fd, stdout_fd, stderr_fd):
         os.close(fd)
     live(socket.socket(fileno=sock_fd), memory, NodeStopSignal(sign_fd), settings, output, inherited)
-
-
-def threads() -> int:
-    """Count this process's threads, including native ones."""
-    try:
-        return len(os.listdir("/proc/self/task"))  # noqa: PTH208 - the number is all that is wanted
-    except OSError:
-        return threading.active_count()

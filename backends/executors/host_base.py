@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.io_loop import IoLoop
-from callboard.backends.executors.lifecycle_hooks import HookFailed
 from callboard.backends.executors.options import KINDS
 from callboard.backends.executors.pool import ChildPool
 from callboard.core.checks import did_you_mean
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.ports import Clock
 
-TAIL_LINES: Final = 15
 WHY_MAX: Final = 4_000
 _UNTOLD_MAX: Final = 200
 _TICK_S: Final = 0.25
@@ -28,12 +27,6 @@ class _Crowded(AppImportFailed):
     """The system refused a process or thread for the import. The settings are valid, so a retry may succeed."""
 
     exit_code = 1
-
-
-def why_not_imported(kind: str, text: str, traceback: str) -> str:
-    """Format a process's report of its failure to import the app."""
-    tail = "\n".join(traceback.strip().splitlines()[-TAIL_LINES:])
-    return f"{text}\n{tail}" if kind == HookFailed.__name__ else f"{kind}: {text}\n{tail}"
 
 
 class HostBase:
@@ -78,6 +71,11 @@ class HostBase:
             raise error
         self.io_loop.call(self._tick)
         return self._specs
+
+    @property
+    def source(self) -> list[object]:
+        """The fields of an `AppSource`, for a process that prepares the app."""
+        return [list(self.app), [folder for folder in sys.path if folder], dict(self.options.secrets)]
 
     def _launch(self) -> None:
         """Start the app's import, and set `_imported` when it ends. Runs in the I/O thread."""

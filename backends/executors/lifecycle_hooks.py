@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import errno
 import faulthandler
 import sys
 import traceback
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.job_hooks import Wait
 
+TAIL_LINES: Final = 15
 START_MAX_S: Final = 120
 """The time limit for on_child_start hooks. A child that exceeds it prints its stack and is replaced."""
 
@@ -29,10 +31,27 @@ class HookFailed(Exception):
         super().__init__(f"the {kind} hook {self.hook} raised {in_a_line(cause)}")
 
 
-def start_node(wait: Wait) -> None:
-    """Call the on_node_start hooks. Raises HookFailed."""
-    for function in hooks.node_start:
-        _call("on_node_start", function, wait)
+def why_not_imported(kind: str, text: str, trace: str) -> str:
+    """Format the error of a process that could not import the app, or run its on_node_start hooks."""
+    tail = "\n".join(trace.strip().splitlines()[-TAIL_LINES:])
+    return f"{text}\n{tail}" if kind == HookFailed.__name__ else f"{kind}: {text}\n{tail}"
+
+
+def start_node(wait: Wait, *, is_first: bool = True) -> list[str]:
+    """Call the on_node_start hooks, and return warnings about them. Raises HookFailed."""
+    warnings: list[str] = []
+    for function, once in hooks.node_start:
+        if once and not is_first:
+            continue
+        try:
+            _call("on_node_start", function, wait)
+        except HookFailed as error:
+            # A hook that starts a server leaves a thread, so it is repeated, and finds its first run on the port.
+            if is_first or not (isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EADDRINUSE):
+                raise
+            warnings.append(f"{error} in a spawned worker process, whose jobs lack what the rest of that hook sets up: "
+                            "start servers in a separate hook, with @callboard.on_node_start(once=True)")
+    return warnings
 
 
 def start_child(wait: Wait, limit_s: float | None = START_MAX_S) -> None:

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _PR_SET_NAME: Final = 15
+_PF_EXITING: Final = 4
 _MARK: Final = "CALLBOARD_CHILD"
 _NAME: Final = "callboard:"
 _IDENT_DIGITS: Final = string.digits + string.ascii_letters
@@ -99,6 +100,17 @@ def _process(pid: str) -> Process | None:
     except (OSError, ValueError):
         return None
     return Process(int(pid), parent, group, session, head.partition(b"(")[2], dead)
+
+
+def thread_names() -> dict[int, str]:
+    """Return this process's threads by id, including native ones, but not those that are exiting."""
+    names: dict[int, str] = {}
+    for thread in os.listdir("/proc/self/task"):  # noqa: PTH208 - as in processes()
+        with contextlib.suppress(OSError):  # it has ended
+            head, _, tail = _shown(f"self/task/{thread}", "stat").rpartition(b")")
+            if not int(tail.split()[6]) & _PF_EXITING:
+                names[int(thread)] = head.partition(b"(")[2].decode(errors="replace")
+    return names
 
 
 def descendants(roots: Iterable[int], table: list[Process]) -> set[int]:

@@ -5,30 +5,22 @@ from __future__ import annotations
 import _thread
 import os
 import threading
-from dataclasses import asdict
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from callboard.backends import job_secrets
-from callboard.backends.executors.aio import AsyncRunner, load_asyncio
-from callboard.backends.executors.app import import_app
 from callboard.backends.executors.child import live
 from callboard.backends.executors.child_base import ChildSettings
 from callboard.backends.executors.child_io import Output
 from callboard.backends.executors.inherited_connections import Inherited
 from callboard.backends.executors.job_runner import describe
-from callboard.backends.executors.lifecycle_hooks import start_node
-from callboard.backends.executors.process_state import surroundings
+from callboard.backends.executors.preparation import AppSource, prepare_app
 from callboard.backends.executors.shared_memory import SharedState, let_go
 from callboard.backends.executors.stop_signal import NodeStopSignal
-from callboard.backends.executors.thread_interrupt import watch_sleep
 from callboard.backends.executors.wire import INTERRUPTS, STOPS, FrameReader, FromTemplate, body_length, frame
 from callboard.backends.system import SOFT_SIGNAL
 from callboard.backends.system.common import chunks, take_input
 from callboard.backends.system.families import end_own_family, take_socket
 from callboard.core.codec import FRAME_HEADER_BYTES
-from callboard.core.registry import registry
-from callboard.core.workflows.event_job import event_job
 
 if TYPE_CHECKING:
     import socket
@@ -58,18 +50,16 @@ def _live_with(life: int, sign: NodeStopSignal) -> None:
     end_own_family()
 
 
-def _import(sock: socket.socket, app: list[str], path: list[str]) -> None:
-    """Import the app, and report the result to the node."""
+def _prepare(sock: socket.socket, source: AppSource, output: Output, *, is_first: bool) -> None:
+    """Prepare the app, and report the result to the node."""
     try:
-        import_app(app, path)
-        load_asyncio(registry)
-        surroundings.watch_loaded()
-        start_node(AsyncRunner().run)  # jobs find in memory what these hooks set up, as in a fork
+        app = prepare_app(source, output, is_first=is_first)
     except BaseException as error:  # noqa: BLE001 - sys.exit at import is a failure to import like any other
         sock.sendall(frame(FromTemplate.FAILED, list(describe(error))))
         os._exit(1)
-    sock.sendall(frame(FromTemplate.READY, [asdict(spec) for spec in registry.specs()]))
-    event_job()  # after the specs, as it is not one of the app's jobs
+    for text in app.warnings:
+        sock.sendall(frame(FromTemplate.LOG, "template.warning", {"text": text}))
+    sock.sendall(frame(FromTemplate.READY, app.specs))
 
 
 def _settings(sock: socket.socket) -> ChildSettings:
@@ -87,19 +77,15 @@ def _settings(sock: socket.socket) -> ChildSettings:
 def main() -> None:
     """Read the startup parameters from standard input, and run as a child."""
     life = take_input()  # it closes when the node exits
-    _, app, path, secrets, (inherited_sock, place) = _one_frame(partial(os.read, life))
+    _, source, is_first, (inherited_sock, place) = _one_frame(partial(os.read, life))
     sign = NodeStopSignal()
     threading.Thread(target=_live_with, args=(life, sign), name="callboard-life", daemon=True).start()
     sock = take_socket(inherited_sock)
     sock.settimeout(None)
     memory = SharedState(place)
     let_go(place)
-    job_secrets.keep(secrets)
-    surroundings.watch()
-    watch_sleep()
     output = Output()
-    output.install()
-    _import(sock, app, path)
+    _prepare(sock, AppSource(*source), output, is_first=is_first)
     live(sock, memory, sign, _settings(sock), output, Inherited())
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import errno
 import itertools
 import os
-import sys
 import threading
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -17,7 +16,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from callboard.backends.executors.host_base import TAIL_LINES, WHY_MAX, HostBase, why_not_imported
+from callboard.backends.executors.host_base import WHY_MAX, HostBase
+from callboard.backends.executors.lifecycle_hooks import TAIL_LINES, why_not_imported
 from callboard.backends.executors.link import ChildLink
 from callboard.backends.executors.raw_output import ThreadedOutput
 from callboard.backends.executors.shared_memory import MEMORY_BYTES, Barrier, ChildFiles, SharedState, let_go
@@ -194,6 +194,8 @@ class SpawnHost(HostBase):
                 case [FromTemplate.FAILED, [str(kind), str(text), str(traceback)]]:
                     process.error_kind = kind
                     self._give_up(process, why_not_imported(kind, text, traceback))
+                case [FromTemplate.LOG, "template.warning" as event, {"text": str(text)}]:
+                    self._log_event(event, text=text[:WHY_MAX])
                 case _:
                     self._give_up(process, "its process sent a malformed message")
 
@@ -306,8 +308,8 @@ class SpawnedProcess:
             self._read_output(host)
             ours.pop_all()
         sock.settimeout(0)
-        path = [folder for folder in sys.path if folder]
-        self.send(frame(0, list(host.app), path, dict(host.options.secrets), list(self.family.inherited)))
+        is_first = not host.up
+        self.send(frame(0, host.source, is_first, list(self.family.inherited)))
 
     def _read_output(self, host: HostBase) -> None:
         for name, pipe in (("stdout", self.process.stdout), ("stderr", self.process.stderr)):

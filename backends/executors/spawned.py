@@ -1,44 +1,46 @@
-"""A child that was executed afresh, because the app's import leaves threads that a fork would not carry over."""
+"""A child that the fork server spawns instead of forking it, on Linux."""
 
 from __future__ import annotations
 
 import os
+import signal
 import sys
 
-from callboard.backends import job_secrets
 from callboard.backends.executors import linux
-from callboard.backends.executors.aio import load_asyncio
-from callboard.backends.executors.app import import_app
-from callboard.backends.executors.child_base import ChildSettings
+from callboard.backends.executors.child_base import NOT_STARTED, ChildSettings
 from callboard.backends.executors.child_io import Output
 from callboard.backends.executors.forked import run_child
 from callboard.backends.executors.inherited_connections import Inherited
-from callboard.backends.executors.process_state import surroundings
-from callboard.backends.executors.thread_interrupt import watch_sleep
-from callboard.backends.executors.wire import FrameReader
-from callboard.core.registry import registry
-from callboard.core.workflows.event_job import event_job
+from callboard.backends.executors.job_runner import describe
+from callboard.backends.executors.lifecycle_hooks import why_not_imported
+from callboard.backends.executors.preparation import AppSource, prepare_app
+from callboard.backends.executors.wire import FrameReader, FromChild, frame
 
 
 def main() -> None:
-    """Read the settings from stdin, import the app, be a child."""
-    ((_, app, path, secrets, ident, settings, fds, template),) = FrameReader().feed(sys.stdin.buffer.read())
+    """Read the settings from standard input, prepare the app, and run as a child."""
+    ((_, source, ident, settings, fds, template),) = FrameReader().feed(sys.stdin.buffer.read())
+    linux.die_with_parent(template, signal.SIGKILL)
     null = os.open(os.devnull, os.O_RDONLY)
     os.dup2(null, 0)
     os.close(null)
-    job_secrets.keep(secrets)
-    surroundings.watch()
-    watch_sleep()
-    output = Output()
-    output.install()
-    linux.mark(ident)  # marks what the import starts; run_child repeats it, as the import may rename this process
-    import_app(app, path)
-    event_job()
-    load_asyncio(registry)
-    surroundings.watch_loaded()
     for fd in fds:
         os.set_inheritable(fd, False)  # noqa: FBT003 - the system's function takes it so
+    linux.mark(ident)  # marks what the import starts; run_child repeats it, as the import may rename this process
+    output = Output()
+    try:
+        app = prepare_app(AppSource(*source), output, is_first=False)
+    except BaseException as error:  # noqa: BLE001 - sys.exit at import is a failure to import like any other
+        _log_event(fds[0], "child.import_failed", reason=why_not_imported(*describe(error)))
+        os._exit(NOT_STARTED)
+    for text in app.warnings:
+        _log_event(fds[0], "template.warning", text=text)
     run_child(fds, ident, ChildSettings(*settings), output, template, Inherited())
+
+
+def _log_event(sock_fd: int, event: str, **fields: str) -> None:
+    with os.fdopen(sock_fd, "wb", closefd=False) as sock:
+        sock.write(frame(FromChild.LOG, event, None, fields))
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@ from importlib import import_module
 from typing import Any, Final, cast
 
 from callboard import sentry
+from callboard.backends.executors.app import import_django_urls
 from callboard.celery import signals
 from callboard.celery.beat import declare_entries
 from callboard.celery.current import apps
@@ -80,9 +81,10 @@ def load_apps() -> None:
 
 
 def set_up_django() -> None:
-    """Set up Django if DJANGO_SETTINGS_MODULE is set, as Celery does."""
+    """Set up Django and import its URLs if DJANGO_SETTINGS_MODULE is set, as Celery does."""
     if os.environ.get("DJANGO_SETTINGS_MODULE") and _has_django():
         import_module("django").setup()
+        import_django_urls()  # the node reports a failure
 
 
 def _has_django() -> bool:
@@ -103,8 +105,13 @@ def begin_node() -> None:
     signals.celeryd_after_setup.send(worker.hostname, instance=worker, conf=app.conf)
     _set_up_logs()
     signals.worker_init.send(worker)
-    signals.worker_ready.send(worker)
-    _warn_of_unread(app)
+
+
+@on_node_start(once=True)
+def announce_node() -> None:
+    """Send `worker_ready`, whose receivers often push tasks or start servers."""
+    signals.worker_ready.send(_Worker(apps.current))
+    _warn_of_unread(apps.current)
 
 
 def _warn_of_unread(app: Any) -> None:
@@ -125,9 +132,7 @@ def _set_up_logs() -> None:
 
 @on_child_start
 def begin_child() -> None:
-    """Send a worker process's startup signals. One that was spawned, not forked, loads the apps first."""
-    if not all(app.finalized for app in apps.all()):
-        load_apps()
+    """Send a worker process's startup signals."""
     for app in apps.all():
         app.on_after_fork.send(app)
     signals.worker_process_init.send(None)

@@ -7,7 +7,7 @@ import traceback
 from contextlib import redirect_stdout
 from typing import Final
 
-from callboard.backends.executors.app import import_app
+from callboard.backends.executors.app import import_app, import_django_urls
 from callboard.core.error_record import shorten_traceback
 from callboard.core.errors import AppImportFailed
 
@@ -19,6 +19,8 @@ def import_jobs(app: tuple[str, ...]) -> None:
     with redirect_stdout(sys.stderr):
         try:
             import_app(app, ())
+            if (failure := import_django_urls()) is not None:
+                sys.stderr.write(f"Django's URLs can't be imported, so their tasks are unknown: {failure!r}\n")
         except KeyboardInterrupt:
             raise
         except BaseException as error:

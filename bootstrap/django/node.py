@@ -1,4 +1,4 @@
-"""The module that nodes import: it sets up Django and imports each app's tasks."""
+"""The module that nodes import: it sets up Django and imports each app's tasks, and those of the views."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped"
 # pyright: reportMissingTypeStubs=false
@@ -8,8 +8,10 @@ from __future__ import annotations
 import django
 from django.utils.module_loading import autodiscover_modules
 
+from callboard.backends.executors.app import import_django_urls
 from callboard.django.apps import serve_celery_entries
 
 django.setup()
 autodiscover_modules("tasks")
+import_django_urls()  # the importer of this module reports a failure
 serve_celery_entries()

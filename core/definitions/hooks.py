@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, overload
 
 from callboard.core.errors import Asleep, InvalidArgument, RetryLater, Snooze
 
@@ -14,6 +14,13 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
 
     Hook = TypeVar("Hook", bound=Callable[..., Any])
+
+
+class NodeStartHook(NamedTuple):
+    """An on_node_start hook. With `once`, spawned worker processes do not repeat it."""
+
+    function: Callable[[], Any]
+    once: bool
 
 
 class Hooks:
@@ -28,7 +35,7 @@ class Hooks:
 
     def __init__(self) -> None:
         """Start without hooks."""
-        self.node_start: list[Callable[[], Any]] = []
+        self.node_start: list[NodeStartHook] = []
         self.child_start: list[Callable[[], Any]] = []
         self.child_stop: list[Callable[[], Any]] = []
         self.around: list[Callable[..., Any]] = []
@@ -60,17 +67,23 @@ hooks: Final = Hooks()
 """The hooks of this process, which has only one app."""
 
 
-def on_node_start(function: Hook) -> Hook:
-    """Register a function to call once when a node starts, after the app's import and before any worker process.
+@overload
+def on_node_start(function: Hook, *, once: bool = False) -> Hook: ...
+@overload
+def on_node_start(*, once: bool = False) -> Callable[[Hook], Hook]: ...
+def on_node_start(function: Hook | None = None, *, once: bool = False) -> Hook | Callable[[Hook], Hook]:
+    """Register a function to call when a node starts, after the app's import. Jobs find the data that it loads.
 
-    Worker processes are forked from the process that runs it, so they share the data that it loads. Connections that it
-    opens are closed before the fork. If it raises, the node reports the error and does not start.
+    Forked worker processes share that data, and connections that it opens are closed before the fork. A worker process
+    that is spawned instead calls the function again. If it raises, the node reports the error and does not start.
 
     Args:
         function: A function without parameters.
+        once: Call it only in the node's first process, as for starting a server or sending a notice. Jobs can't rely on
+            what it loads. Defaults to False.
 
     Returns:
-        The function, unchanged.
+        The function, unchanged. Without a function, a decorator.
 
     Raises:
         InvalidArgument: `function` is not callable.
@@ -81,8 +94,11 @@ def on_node_start(function: Hook) -> Hook:
         ... def load_prices() -> None:
         ...     prices.update(basic=5, premium=20)
     """
-    hooks.node_start.append(_checked(function, "on_node_start"))
-    return function
+    def register(hook: Hook) -> Hook:
+        hooks.node_start.append(NodeStartHook(_checked(hook, "on_node_start"), once))
+        return hook
+
+    return register if function is None else register(function)
 
 
 def on_child_start(function: Hook) -> Hook:

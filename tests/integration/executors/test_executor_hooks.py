@@ -208,4 +208,4 @@ def around(job):
         assert rig.recorder.of("template.threads")
         rig.pool.resize(0)
         rig.recorder.wait(lambda recorder: recorder.of("child.ended"), "its end")
-    assert lines(path) == ["node", "start", "in", "out", "stop"]
+    assert lines(path) == ["node", "node", "start", "in", "out", "stop"]

@@ -169,7 +169,7 @@ def test_an_import_that_leaves_threads_gets_children_that_are_spawned(tmp_path, 
                             "    executor_app.append_line(path, threading.active_count())\n")
     with running(kind, slots=1, app=(file,)) as rig:
         assert rig.run("count", path=str(tmp_path / "threads")).kind == EndKind.COMPLETED
-        assert rig.recorder.of("template.threads")[0].fields == {"threads": 2}
+        assert rig.recorder.of("template.threads")[0].fields["threads"] == 2
         assert pids(tmp_path / "threads")[0] >= 2  # its own import started one too
         assert rig.run("exits_hard", status=1).kind == EndKind.CHILD_DIED
         assert rig.run("who", path=str(tmp_path / "who")).kind == EndKind.COMPLETED
