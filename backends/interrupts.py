@@ -52,13 +52,17 @@ class Slots:
             self._waiting.pop(owner, None)
             self._wake()
 
+    def owners(self) -> list[object]:
+        """Return those who have a slot."""
+        return self._owners[: self.count]
+
     def resize(self, count: int) -> None:
         """Change the number of slots."""
         self.count = count
         self._wake()
 
     def _wake(self) -> None:
-        for owner in self._owners[: self.count]:
+        for owner in self.owners():
             if (granted := self._waiting.get(owner)) is not None:
                 granted.put(None)
 

@@ -18,6 +18,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.relay.wire import DECLINED, commit_reply, decode_commit
+from callboard.backends.store.lock_waits import waits_briefly
 from callboard.backends.system import WINDOWS
 from callboard.backends.threads import started
 from callboard.backends.waker import Waker
@@ -153,12 +154,13 @@ class GroupCommit:
 
     def _commit(self, writes: Sequence[Sequence[Change]]) -> list[bytes]:
         """Return the reply to each write."""
+        waits_briefly.set(len(writes) > 1)
         if len(writes) > 1:
             self.shared_at_s = time.monotonic()
         try:
             written = self._store.apply_changes(list(chain(*writes)), durable=True)
         except Exception as error:  # noqa: BLE001 - it is raised in the jobs
-            # After a refusal each is sent alone, so that only the one at fault gets the error.
+            # After a refusal or a locked row each is sent alone, so that only the one at fault fails or waits.
             is_for_all = len(writes) == 1 or isinstance(error, StoreUnavailable)
             return [commit_reply(error) if is_for_all else DECLINED] * len(writes)
         return list(map(commit_reply, split_written(written, writes)))

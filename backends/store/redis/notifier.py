@@ -21,7 +21,7 @@ from callboard.backends.threads import started
 from callboard.core.errors import QueueError
 
 from .client import Refused, pack
-from .wire import plain_socket, quick_message
+from .wire import plain_socket, quick_message, shut_down
 
 if TYPE_CHECKING:
     import socket
@@ -87,6 +87,10 @@ class RedisNotifier:
     def is_listening(self) -> bool:
         """Return True if the subscription to the server is active."""
         return self._own in self._confirmed
+
+    def reconnect(self) -> None:
+        """Leave a former primary, where nobody publishes any more."""
+        shut_down(self._connection)
 
     def close(self) -> None:
         """End the threads. Idempotent."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import socket
+from contextlib import suppress
 from typing import Any, Final
 
 from callboard.backends.system import readable
@@ -27,6 +28,13 @@ def is_silent(connection: object) -> bool:
     """Return True if neither data nor EOF has arrived. redis-py needs an exception to find that out."""
     sock = plain_socket(connection)
     return sock is not None and not readable(0.0, sock.fileno())
+
+
+def shut_down(connection: object) -> None:
+    """Make another thread's read fail. After `disconnect`, redis-py would reconnect to the same server."""
+    if (sock := getattr(connection, "_sock", None)) is not None:
+        with suppress(OSError):  # it is closed already
+            socket.socket.shutdown(sock, socket.SHUT_RDWR)  # not that of TLS, which would go on in plain text
 
 
 def send_large(connection: Any, packed: bytes, stall_s: float) -> None:

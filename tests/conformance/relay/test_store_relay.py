@@ -321,3 +321,25 @@ def test_malformed_request_ends_only_its_connection(relay, caplog, data):
         assert connection.sock.recv(1) == b""
     assert "connection for store calls was closed" in caplog.text
     assert relay.store.job("nobody") is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rig", ["postgresql", "mariadb", "mysql"], indirect=True)
+def test_a_locked_row_holds_up_no_other_write_of_its_commit(relay, rig):
+    def write(name):
+        return [Change([Put("guard", name, b"")])]
+
+    rig.store.apply_changes(write("locked"))
+    relay.server.writes = server.Lane(3, WAIT_S)
+    relay.hold_first("apply_changes")
+    _, locked, *neighbours = [relay.start(relay.store.apply_changes, write(name), durable=True)
+                              for name in ("first", "locked", "a", "b")]
+    with rig.store._write_tx() as tx:
+        def lock():  # repeated, since the server ends an idle transaction
+            return tx.run("kv.versions", "guard", tx.array(["locked"])).fetchall()
+
+        lock()
+        relay.go.set()
+        eventually(lambda: lock() and all(one.done() for one in neighbours), WAIT_S, "the neighbours are answered")
+    assert relay.sizes[:2] == [1, 3]
+    assert [one.result().done for one in (*neighbours, locked)] == [(True,)] * 3

@@ -7,6 +7,7 @@ from typing import Final
 from pymysql import err
 from pymysql.constants import CR, ER
 
+from callboard.backends.store.lock_waits import lock_timeout
 from callboard.backends.store.sql.dialect import Clash
 from callboard.core.errors import QueueError, StoreError, StoreReset, StoreUnavailable
 
@@ -93,6 +94,12 @@ def is_refused(error: BaseException) -> bool:
     return code_of(error) in {ER.ACCESS_DENIED_ERROR, _NO_PASSWORD}
 
 
+def is_full(error: Exception) -> bool:
+    """Return True if the server has no connection left, for anybody or for this user."""
+    cause = error.cause if isinstance(error, QueueError) else None
+    return code_of(cause or error) in {ER.CON_COUNT_ERROR, ER.TOO_MANY_USER_CONNECTIONS, ER.USER_LIMIT_REACHED}
+
+
 def is_elsewhere(error: BaseException) -> bool:
     """Return True if the server is read-only or partitioned. A new connection may reach the current primary."""
     return code_of(error) in {*_READ_ONLY, _NOT_REPLICATED, ER.UNKNOWN_COM_ERROR}
@@ -103,7 +110,8 @@ def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 -
     code = code_of(error)
     what, text = f"job store {name}", str(error.args[-1] if error.args else error)
     if code in _CONFLICTS:
-        return Clash(f"{what}: conflict with another transaction ({text})", cause=error)
+        clash = Clash(f"{what}: conflict with another transaction ({text})", cause=error)
+        return lock_timeout(clash) if code == ER.LOCK_WAIT_TIMEOUT else clash
     if code in _MEANS:
         return StoreUnavailable(f"{what}: {_MEANS[code]} ({text})", cause=error)
     if code in _TIMES_OUT:

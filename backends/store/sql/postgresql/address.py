@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 import re
-from typing import Any, Final, TypeVar
+from itertools import zip_longest
+from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import parse_qs, quote, unquote
 
 import psycopg
@@ -12,6 +13,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from callboard.backends import keepalive
 from callboard.backends.logins import Login
+from callboard.backends.store.primaries import order_of
 from callboard.backends.store.url_options import FALSE, TRUE, log_unused
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import InvalidArgument, UnknownOption
@@ -27,6 +29,14 @@ _UNUSED: Final = frozenset({
 _SSL_MODES: Final = dict.fromkeys((*TRUE, "no-verify"), "require") | dict.fromkeys(FALSE, "disable")
 _HOST_PORT: Final = re.compile(r"([^:,]*)(?::([0-9]+))?")
 _ROLE: Final = re.compile(r"(?:^|\s)(?:-c\s*|--)role=(?!none\b)")
+
+
+class Server(NamedTuple):
+    """One server of an address, by libpq's parameters. Each may be empty."""
+
+    host: str
+    hostaddr: str
+    port: str
 
 
 class PostgresqlAddress:
@@ -59,12 +69,27 @@ class PostgresqlAddress:
         self.conninfo = make_conninfo("", **(defaults | parts | {"client_encoding": "UTF8"}))
         self.login = Login(url, _is_refusal, self._renew)
         """The source of current credentials for `conninfo`."""
-        user, host, port = parts.get("user", ""), parts.get("host", ""), parts.get("port", "")
+        user, servers = parts.get("user", ""), _servers(parts)
+        wants_primary = (defaults | parts).get("target_session_attrs") in {"read-write", "primary"}
+        is_ordered = parts.get("load_balance_hosts", "disable") == "disable"
+        self._order = order_of(servers if len(servers) > 1 and wants_primary and is_ordered else ())
         self._sets_role = bool(_ROLE.search(parts.get("options", "")))
         self.shares_sessions: bool | None = None
         """True if a pooler reassigns server sessions between transactions. None until known."""
-        self.name = (f"postgresql://{user}{'@' if user else ''}{host}{f':{port}' if port else ''}"
-                     f"/{parts.get('dbname', user)}")
+        place = ",".join(f"{host or number}:{port}" if port else host or number for host, number, port in servers)
+        self.name = f"postgresql://{user}{'@' if user else ''}{place}/{parts.get('dbname', user)}"
+
+    @property
+    def primary(self) -> Server | None:
+        """The server that took the last connection, if the address has several and asks for the primary."""
+        return self._order.servers[0] if self._order.servers else None
+
+    def server_of(self, connection: psycopg.Connection[Any]) -> Server | None:
+        """Return the server of an open connection, where `primary` has one."""
+        raw = connection.pgconn
+        found = [one for one in self._order.servers if one.port in {"", raw.port.decode()}
+                 and one.host in {"", raw.host.decode()} and one.hostaddr in {"", raw.hostaddr.decode()}]
+        return max(found, key=lambda one: one.port, default=None)
 
     def _renew(self, url: str) -> None:
         parts: dict[str, Any] = dict(conninfo_to_dict(url))
@@ -72,8 +97,12 @@ class PostgresqlAddress:
 
     def connect(self, kind: type[C], **how: Any) -> C:
         """Open a driver connection. Raises psycopg.Error."""
+        columns = zip(Server._fields, zip(*self._order.servers, strict=True), strict=False)
+        how |= {name: ",".join(column) for name, column in columns if any(column)}
         connection = self.login.connect(lambda: kind.connect(self.conninfo, **how))
         try:
+            if (server := self.server_of(connection)) is not None:
+                self._order.prefer(server)
             if self._sets_role:
                 _check_role(connection)
         except BaseException:
@@ -84,6 +113,13 @@ class PostgresqlAddress:
     def __repr__(self) -> str:
         """Show the address without the password."""
         return f"<PostgresqlAddress {self.name}>"
+
+
+def _servers(parts: dict[str, Any]) -> tuple[Server, ...]:
+    hosts, numbers, ports = (str(parts.get(name) or "").split(",") for name in Server._fields)
+    if len(ports) == 1:
+        ports *= max(len(hosts), len(numbers))
+    return tuple(Server(*one) for one in zip_longest(hosts, numbers, ports, fillvalue=""))
 
 
 def _check_role(connection: psycopg.Connection[Any]) -> None:

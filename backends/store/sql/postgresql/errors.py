@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.store.lock_waits import lock_timeout
 from callboard.backends.store.sql.dialect import Clash
 from callboard.core.errors import InvalidArgument, QueueError, StoreError, StoreReset, StoreUnavailable
 
@@ -14,7 +15,7 @@ _CLASHES: Final = frozenset({"40P01", "40001", "23505"})  # deadlock, serialisat
 _COMPLETION_UNKNOWN: Final = "40003"
 _WAS_IDLE: Final = "25P03"
 _FULL: Final = "53300"
-_REFUSED: Final = ("too many clients", "too many connections", "remaining connection slots")
+_REFUSED: Final = ("too many clients", "too many connections", "remaining connection slots", "no more connections")
 """The messages of a server at its connection limit. The driver gives no code for connection errors."""
 _MEANS: Final = {
     "57014": "a statement took too long; look for one that waits for a lock, and at the server's load",
@@ -57,6 +58,11 @@ def is_shared(error: psycopg.Error) -> bool:
     return error.sqlstate in {"26000", "42P05"}
 
 
+def is_full(error: Exception) -> bool:
+    """Return True if a server or its pooler has no connection left."""
+    return any(words in str(error) for words in _REFUSED)
+
+
 def is_lost(error: BaseException) -> bool:
     """Return True if the connection may be lost. In a pipeline, the driver reports that as a plain DatabaseError."""
     import psycopg  # noqa: PLC0415 - as below
@@ -83,7 +89,7 @@ def translate(error: psycopg.Error, name: str) -> QueueError:
     import psycopg  # noqa: PLC0415 - loaded when a database is used
 
     text = first_line(error)
-    code = error.sqlstate or (_FULL if any(words in str(error) for words in _REFUSED) else "")
+    code = error.sqlstate or (_FULL if is_full(error) else "")
     what = f"job store {name}"
     if is_clash(error):
         return Clash(f"{what}: conflict with another transaction ({text})", cause=error)
@@ -91,6 +97,8 @@ def translate(error: psycopg.Error, name: str) -> QueueError:
         return StoreReset(f"{what}: its tables are gone or have changed ({text})", cause=error)
     if code in _BAD_VALUES or (not code and isinstance(error, psycopg.DataError)):
         return InvalidArgument(f"{what}: a value can't be stored ({text})", cause=error)
+    if code == "55P03":
+        return lock_timeout(StoreUnavailable(f"{what}: {_MEANS[code]} ({text})", cause=error))
     away = code[:2] in {"08", "53", "57", "58"} or (not code and is_lost(error))
     if code in _MEANS or away:
         return StoreUnavailable(f"{what}: {_MEANS.get(code, 'it can not be reached')} ({text})", cause=error)

@@ -6,12 +6,14 @@ import threading
 from contextlib import closing
 
 import pytest
+import redis
 import servers
 from kit import eventually
 from rediskit import SOON, WAIT_S, job, opened
 
 from callboard.backends.cluster.redis import open_redis_cluster
 from callboard.backends.interrupts import Loan
+from callboard.backends.store.redis import failover
 from callboard.core.errors import ClusterUnavailable, StoreReset, StoreUnavailable
 from callboard.core.records import JobState
 
@@ -68,6 +70,35 @@ def test_a_primary_that_became_a_replica_is_asked_once_more_and_no_more():
         group.ask(old, "REPLICAOF", "127.0.0.1", new.port)
         assert [pushes(store, f"after-{number}") for number in range(4)] == [False, True, True, True]
         assert store.job("before").state is JobState.READY
+
+
+@pytest.mark.slow
+def test_a_deposed_primary_that_still_takes_writes_is_left(monkeypatch):
+    monkeypatch.setattr(failover, "TRUST_S", 0.0)
+    monkeypatch.setattr(failover, "_ANSWER_S", WAIT_S)
+    with servers.redis_watched() as group, opened(group.url) as store, \
+            redis.Redis(host="127.0.0.1", port=group.sentinel.port, protocol=2) as sentinel:
+        old, new = group.servers
+        sentinel.sentinel_set("jobs", "down-after-milliseconds", 60_000)
+        store.listen("leader", lambda: None)
+        store.push([job("before")])
+        eventually(lambda: group.ask(old, "WAIT", 1, 1_000) == 1, WAIT_S, "the replica has it")
+        sentinel.sentinel_remove("jobs")  # unlike SENTINEL FAILOVER, this never disconnects the old one's clients
+        group.ask(new, "REPLICAOF", "NO", "ONE")
+        sentinel.sentinel_monitor("jobs", "127.0.0.1", new.port, 1)
+        store.push([job("after")])
+        eventually(lambda: group.ask(new, "PUBSUB", "CHANNELS", "*leader"), WAIT_S, "the listener has followed")
+        with opened(group.url) as fresh:
+            assert {one.id for one in fresh.jobs(JobState.READY, None, 10)} == {"before", "after"}
+
+
+@pytest.mark.slow
+def test_the_primary_is_used_while_no_sentinel_answers(monkeypatch, caplog):
+    monkeypatch.setattr(failover, "TRUST_S", 0.0)
+    with servers.redis_watched() as group, opened(group.url) as store:
+        group.sentinel.kill()
+        assert all(pushes(store, name) for name in "abc")
+    assert "no Sentinel answers" in caplog.text
 
 
 def test_a_cluster_sends_us_to_who_has_the_data():

@@ -15,10 +15,11 @@ from rediskit import POOL, SOON, WAIT_S, client, job, opened
 from callboard.backends.interrupts import Loan
 from callboard.backends.store.redis import RedisStoreOptions
 from callboard.backends.store.redis.address import parse_address
-from callboard.backends.store.redis.client import RedisClient, Sent, pack
+from callboard.backends.store.redis.client import RedisClient, pack
 from callboard.core.errors import (
     PushOutcomeUnknown,
     StoreUnavailable,
+    WriteOutcomeUnknown,
 )
 from callboard.core.records import (
     JobState,
@@ -133,6 +134,6 @@ def test_a_forked_child_has_connections_of_its_own(server: RedisServer):
 def test_a_call_can_have_a_timeout_of_its_own(server: RedisServer):
     """`make lowest` runs this with a redis-py whose read_response takes none."""
     with closing(RedisClient(parse_address(server.url), connect_s=WAIT_S, answer_s=3_600, most=1)) as redis:
-        with pytest.raises(Sent, match="no answer came"):
+        with pytest.raises(WriteOutcomeUnknown, match="no answer came"):
             redis.call(pack(b"BLPOP", b"nothing", b"0"), 0.01)
         assert redis.call(pack(b"ECHO", b"next"), WAIT_S) == b"next"

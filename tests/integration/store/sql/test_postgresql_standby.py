@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import socket
 from contextlib import closing
 
 import pytest
 import servers
 from kit import eventually
-from postgresqlkit import WAIT_S, opened
+from postgresqlkit import WAIT_S, edit, opened
 from sqlitekit import job
 
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
+from callboard.backends.system import readable
 from callboard.core.errors import ClusterUnavailable, StoreUnavailable
 
 pytestmark = pytest.mark.slow
@@ -46,6 +48,27 @@ def test_a_failover_is_followed_by_who_names_both(two):
         assert eventually(lambda: tried(lambda: store.push([job("after")])), WAIT_S, "it takes pushes").new == 1
         assert store.job("before") is not None
         assert eventually(lambda: tried(lambda: cluster.renew(term, 60.0)), WAIT_S, "the term stands")
+
+
+def test_a_dead_first_host_is_tried_once_by_a_process():
+    with servers.postgresql() as server, socket.create_server(("127.0.0.1", 0)) as silent:
+        both = server.url.replace("@", f"@127.0.0.1:{silent.getsockname()[1]},")
+        with closing(opened(f"{both}?connect_timeout=3")) as store, closing(PostgresqlCluster(both)):
+            store.pool.drop_idle()
+            store.push([job("a")])
+        silent.accept()[0].close()
+        assert not readable(0.0, silent.fileno())
+
+
+def test_open_connections_follow_once_a_new_one_has_found_another_primary(two):
+    primary, standby = two
+    both = primary.url.replace(f":{primary.port}/", f":{primary.port},127.0.0.1:{standby.port}/")
+    with closing(opened(both)) as store:
+        standby.promote()
+        edit(primary.url, "ALTER DATABASE callboard SET default_transaction_read_only = on")  # only for new sessions
+        opened(both).close()
+        store.push([job("after")])
+    assert _has(standby, "after")
 
 
 def test_a_standby_alone_takes_no_push_and_says_so(two):

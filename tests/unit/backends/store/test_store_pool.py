@@ -145,3 +145,40 @@ def test_idle_connections_are_closed_except_one(pool, made, monkeypatch):
     assert left_after(1, 3, 1) == 3
     assert left_after(1) == 1
     assert left_after() == 1
+
+
+def refuse():
+    raise ConnectionRefusedError
+
+
+def test_a_refusal_is_raised_if_no_connection_comes_back(pool, monkeypatch):
+    monkeypatch.setattr(pools, "CONNECT_AGAIN_S", 0.001)
+    loan = borrow(pool)
+    pool._connect, pool._is_full, pool._wait_s = refuse, bool, 0.01
+    with pytest.raises(ConnectionRefusedError):
+        borrow(pool)
+    pool.give_back(loan, sound=False)
+    pool._wait_s = 1e9  # it has nothing to wait for
+    with pytest.raises(ConnectionRefusedError):
+        borrow(pool)
+
+
+def test_spare_connections_are_closed_at_once_while_the_server_is_short_of_them(pool, made):
+    lent = [borrow(pool) for _ in range(3)]
+    pool.mark_scarce()
+    for loan in lent:
+        pool.give_back(loan, sound=True)
+    assert [one.open for one in made] == [False, False, True]
+
+
+def test_a_quiet_pool_waits_before_it_grows_and_a_busy_one_does_not(pool, made, monkeypatch):
+    monkeypatch.setattr(pools, "_BUSY_S", 0.0)
+    pool.patience_s = 1e6
+    loan = borrow(pool)
+    thread = in_turn(pool, [], 0)
+    eventually(lambda: pool._waiters, WAIT_S, "it waits")
+    pool.give_back(loan, sound=True)
+    thread.join(WAIT_S)
+    assert len(made) == 1
+    monkeypatch.setattr(pools, "_BUSY_S", 1e6)
+    assert borrow(pool).connection is not borrow(pool).connection

@@ -86,3 +86,8 @@ def test_security_option_that_cannot_be_honoured_is_refused(parse, url):
     (redis.parse_address, "rediss://h?password=canary&ssl_password=canary&socket_timeout=5")])
 def test_secret_in_an_option_is_not_shown(parse, url):
     assert "canary" not in f"{parse(url)!r} {mask_url(url)}"
+
+
+@pytest.mark.parametrize("hosts", ["db1", "db1:5433", "db1,db2", "db1:5432,db2:5433", "db1,db2:5433"])
+def test_messages_show_postgresql_hosts_as_written(hosts):
+    assert PostgresqlAddress(f"postgresql://app:secret@{hosts}/jobs", 5).name == f"postgresql://app@{hosts}/jobs"
