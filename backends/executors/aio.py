@@ -82,6 +82,11 @@ class AsyncRunner:
         return self._task is not None
 
     @property
+    def has_tasks(self) -> bool:
+        """True if its loop has tasks, which would go on during the next async job."""
+        return self._runner is not None and bool(sys.modules["asyncio"].all_tasks(self._runner.get_loop()))
+
+    @property
     def is_waiting(self) -> bool:
         """True if the job awaits something, and its own code is not executing. For a signal handler in its thread."""
         return self._task is not None and (sys.modules["asyncio"].current_task(self._task.get_loop()) is None

@@ -182,7 +182,9 @@ class AsyncChild(ChildBase):
                 slot.limited = True
                 slot.task.cancel()
             if slot.run is not None:
-                interrupt_statements(slot.run.token)
+                if not slot.is_async:
+                    slot.run.leftovers.programs.kill(only_awaited=True)  # nothing else ends a thread's wait for one
+                interrupt_statements(slot.run.token, slot.run.leftovers)
             return
 
     def _start(self) -> None:

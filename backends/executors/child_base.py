@@ -21,7 +21,7 @@ from callboard.backends.executors.django_db import (
 )
 from callboard.backends.executors.job_hooks import Around
 from callboard.backends.executors.job_runner import Batch, Ending, Runs, in_a_line, with_timeout_message
-from callboard.backends.executors.job_threads import follow_threads
+from callboard.backends.executors.job_threads import follow_subprocesses, follow_threads
 from callboard.backends.executors.lifecycle_hooks import HookFailed, print_cause, start_child, stop_child
 from callboard.backends.executors.process_state import surroundings
 from callboard.backends.executors.shared_memory import CELL_MAX_BYTES, CELL_READS, CHECK, MASK, REVOKED, SharedState
@@ -132,7 +132,8 @@ class ChildBase:
         self.memory = memory
         self.channel = Channel(sock)
         self.output = output
-        self.runs = Runs(self.channel.log_event, output.progress, self.memory.extend, reports_state=True)
+        self.runs = Runs(self.channel.log_event, output.progress, self.memory.extend, reports_state=True,
+                         executor=settings.kind)
         self.account = Account(self.channel, memory)
         self.waiting: deque[Queued] = deque()
         self.reader = FrameReader()
@@ -151,6 +152,7 @@ class ChildBase:
     def start(self, inherited: Inherited) -> None:
         """Prepare for the first job. On failure the child exits, and the node tries another."""
         follow_threads()
+        follow_subprocesses()
         if uses_django():
             watch_connections()
         try:
@@ -261,9 +263,19 @@ class ChildBase:
 
     def finish(self, run: Run, ending: Ending | None) -> Ending | bytes | None:
         """Flush a job's output, and return its outcome. `ending` is given if it raised."""
+        if run.known_leftovers is not None:
+            self.retire_if_needed(run)
         if run.made is not None and self.output.finish(run.made.token):
             run.has_logged = True
         return run.ending() if ending is None else with_timeout_message(ending, run.batch.timeout_s)
+
+    def retire_if_needed(self, run: Run) -> None:
+        """Have this process replaced if a stop of the run, or of one of its steps, has left or killed something."""
+        leftovers = run.leftovers
+        if left := leftovers.describe():
+            self.left_behind(run.token, left)
+            if leftovers.is_broken or not leftovers.shares_process:
+                self.channel.send(frame(FromChild.RETIRING))
 
     def report(self, index: int, ending: Ending | bytes, duration_ns: int) -> None:
         """Report a result, or an outcome other than a plain completion. A small result is left for the node's poll."""

@@ -19,6 +19,7 @@ from callboard.backends.executors.durable.job_steps import (
 )
 from callboard.backends.executors.durable.run_state import Execution
 from callboard.backends.executors.durable.step_memory import store_of_jobs
+from callboard.backends.executors.leftovers import left_running
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import Body, plain_arguments, read_body
 from callboard.core.checks import from_now
@@ -167,6 +168,11 @@ class Run(Execution):
         return self.job.step == Step.FAILED_HOOK
 
     @property
+    def executor(self) -> str:
+        """See `Execution`."""
+        return self.batch.runs.executor
+
+    @property
     def is_strict(self) -> bool:
         """See `Execution`."""
         return self.definition.strict
@@ -189,9 +195,20 @@ class Run(Execution):
         """Mark the run as stopped, and return why. The caller then raises in `thread`, or cancels the job's task."""
         message = "the job was cancelled" if cancelled else timeout_message(self.batch.timeout_s)
         self.stopped, self._is_cancelled = TimeLimitExceeded(message), cancelled
+        self.leftovers.record_stop(self.leftovers.programs, is_timeout=True)
         if (steps := self.steps()) is not None:
             steps.stop(thread)
         return message
+
+    def _end_programs(self) -> None:
+        """After a stop in a shared process, kill the subprocesses that the job waited for, and warn of other work."""
+        if not isinstance(self.stopped, TimeLimitExceeded) or not self.leftovers.shares_process:
+            return
+        self.leftovers.programs.kill(only_awaited=True)
+        pids, tasks = self.leftovers.programs.left, [task for task in self.leftovers.tasks if not task.done()]
+        if pids or tasks:
+            steps_of_run(self.context).add_warning("left_running", self.definition.name,
+                                                   left_running("the job", pids, len(tasks)))
 
     def extend(self, extra_s: float) -> bool:
         """Move a default time limit. Return False if the job has named its own."""
@@ -215,6 +232,7 @@ class Run(Execution):
                 if not self.within_hooks:
                     self.complete()
         except BaseException as error:
+            self._end_programs()
             if self.made is None or (steps := steps_at_end(self.made)) is None:
                 raise
             steps.end(cause := steps.behind(error), waits=not self.within_hooks)
@@ -240,6 +258,7 @@ class Run(Execution):
                 if not self.within_hooks:
                     await self.acomplete()
         except BaseException as error:
+            self._end_programs()
             if self.made is None or (steps := steps_at_end(self.made)) is None:
                 raise
             await steps.aend(cause := steps.behind(error), waits=not self.within_hooks)
@@ -462,12 +481,14 @@ class Runs:
         extend: Callable[[int, float], None] = lambda _index, _extra_s: None,
         *,
         reports_state: bool = False,
+        executor: str = "",
     ) -> None:
         """Store the callbacks that send events, progress and a longer time limit from within user code.
 
         With `reports_state`, the caller has `Ending.state` stored with the outcome.
         """
         self.reports_state = reports_state
+        self.executor = executor
         self.extend = extend
         self.log_event = log_event
         self.progress = progress

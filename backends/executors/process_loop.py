@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import threading
+import time
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.child_base import ChildBase
@@ -23,6 +24,9 @@ if TYPE_CHECKING:
 _OVERRUN: Final = FIRST_SLOT + OVERRUN
 _SENT_S: Final = 1.0
 """The longest wait for an interrupted job's SQL cancellations to be sent. It is taken from the job's cleanup time."""
+_HELPERS_S: Final = 0.2
+"""The time in which an interrupted job's threads may end, as after their statements were cancelled."""
+_POLL_S: Final = 0.01
 
 
 class ProcessChild(ChildBase):
@@ -60,6 +64,20 @@ class ProcessChild(ChildBase):
         if self._cancelled or self.spoilt:
             self.spoilt = self._slot.pauses = True
 
+    def retire_if_needed(self, run: Run) -> None:
+        """See `ChildBase`. Here the threads and tasks of a job without steps count, too."""
+        if self._cancelled:  # the node kills it
+            return
+        leftovers = run.leftovers
+        if self._interrupted == run.index:
+            until_s = time.monotonic() + _HELPERS_S
+            while leftovers.helpers and time.monotonic() < until_s:
+                time.sleep(_POLL_S)
+            if leftovers.helpers or self.aio.has_tasks:
+                leftovers.reason = leftovers.reason or "a thread or task that ran when it was stopped"
+        super().retire_if_needed(run)
+        self._slot.pauses = self.spoilt
+
     def _post(self) -> None:
         """Send frames from user code, deferring the time limit meanwhile."""
         if threading.current_thread() is not threading.main_thread():
@@ -85,7 +103,7 @@ class ProcessChild(ChildBase):
         self._cancelled = not run.is_overdue
         is_waiting = self.aio.is_waiting
         message = run.stop(None if is_waiting else threading.get_ident(), cancelled=self._cancelled)
-        raised = interrupt_statements(run.token, _SENT_S)
+        raised = interrupt_statements(run.token, run.leftovers, _SENT_S)
         if not (is_waiting and self.aio.cancel(message)):
             raise raised(message)
 

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
     from types import FrameType
 
+    from callboard.backends.executors.leftovers import Leftovers
     from callboard.core.records import Token
 
     _Waits = dict[int, tuple[str, Any]]  # by thread
@@ -50,11 +51,12 @@ def interruption_for(thread: int, waits: _Waits, kind: type[TimeLimitExceeded]) 
     return _as_keyboard_interrupt(kind)
 
 
-def interrupt_statements(token: Token, wait_s: float = 0) -> type[TimeLimitExceeded]:
+def interrupt_statements(token: Token, leftovers: Leftovers, wait_s: float = 0) -> type[TimeLimitExceeded]:
     """Cancel the database statements that this job's threads are waiting for.
 
     Args:
         token: The job's token.
+        leftovers: Records a killed connection.
         wait_s: The longest wait for the cancellations to be sent. An interrupted thread closes its connections.
 
     Returns:
@@ -66,27 +68,30 @@ def interrupt_statements(token: Token, wait_s: float = 0) -> type[TimeLimitExcee
     raised = interruption_for(_thread.get_ident(), waits, TimeLimitExceeded)
     sent = _thread.allocate_lock()
     sent.acquire()
-    _thread.start_new_thread(_cancel_all, (token, waits, sent.release))  # the caller may hold a `threading` lock
+    # The caller may hold a `threading` lock.
+    _thread.start_new_thread(_cancel_all, (token, waits, leftovers, sent.release))
     if waits:
         sent.acquire(timeout=wait_s)
     return raised
 
 
-def cancel_statements(waits: _Waits) -> None:
+def cancel_statements(waits: _Waits, leftovers: Leftovers) -> None:
     """Cancel these statements on their servers."""
     for driver, connection in waits.values():
+        if driver == "pymysql":
+            leftovers.record_killed_connection()
         try:
             _CANCELS[driver](connection)
         except Exception as error:  # noqa: BLE001 - drivers raise what they like
             sys.stderr.write(f"a statement could not be cancelled after its time limit: {error!r:.500}\n")
 
 
-def _cancel_all(token: Token, waits: _Waits, sent: Callable[[], None]) -> None:
+def _cancel_all(token: Token, waits: _Waits, leftovers: Leftovers, sent: Callable[[], None]) -> None:
     """Cancel these statements, and later ones from the job's helper threads, which are not interrupted."""
     tell: Callable[[], None] | None = sent
     end_s = time.monotonic() + _FOLLOWED_S
     for polls in count():
-        cancel_statements(waits)
+        cancel_statements(waits, leftovers)
         if tell is not None:
             tell()
             tell = None
@@ -154,8 +159,9 @@ def statements_in(threads: Mapping[int, list[FrameType]]) -> _Waits:
 def _waits_for(frames: list[FrameType]) -> tuple[str, Any] | None:
     """Return the driver and connection of the innermost frame that has one."""
     for frame in frames:
+        package = _function_of(frame)[0].partition(".")[0]
         for value in frame.f_locals.values():
-            if (found := _connection_in(value)) is not None:
+            if (found := _connection_in(value)) is not None and (found[0] == package or found[0] in _WITHOUT_FRAMES):
                 return found
     return None
 
@@ -194,5 +200,7 @@ _CANCELS: Final[dict[str, Callable[[Any], None]]] = {
     "sqlite3": lambda connection: connection.interrupt(),
 }
 """By a driver's package: how a statement is cancelled from another thread."""
+_WITHOUT_FRAMES: Final = frozenset({"psycopg2", "sqlite3"})
+"""Drivers in C, whose waits show only in their callers' frames. Their cancel does nothing to an idle connection."""
 _DATABASES: Final = frozenset({*_CANCELS, "sqlalchemy", "django"})
 """Packages whose errors may only say that a statement was interrupted."""

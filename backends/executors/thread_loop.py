@@ -85,7 +85,8 @@ class ThreadChild(ChildBase):
                 message = run.stop(None if slot.aio.is_running else slot.target.thread, cancelled=not run.is_overdue)
                 if not slot.aio.cancel(message):
                     slot.target.interrupt(index)
-                interrupt_statements(run.token)
+                    run.leftovers.programs.kill(only_awaited=True)  # nothing else ends a thread's wait for one
+                interrupt_statements(run.token, run.leftovers)
                 return
 
     def _work(self, slot: Slot) -> None:

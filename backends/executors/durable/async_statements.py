@@ -113,7 +113,7 @@ def _close(raw: Any) -> None:
 
 def _interrupting(execute: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(execute)
-    async def execute_for_step(connection: Any, function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    async def execute_for_step(connection: Any, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         step, ends = current_step.get(), getattr(function, "__name__", "") in {"close", "rollback"}
         is_of_connection = getattr(function, "__self__", None) is vars(connection).get("_connection")
         if ends and is_of_connection and (earlier := _cancelled.get(connection)) is not None:

@@ -105,6 +105,23 @@ def tasks_within(step: object) -> list[Task]:
     return [task for task in others if _context_of(task).get(current_step) is step]
 
 
+def watch_cancel(task: Any, awaited: list[Task]) -> Callable[[], object]:
+    """Add to `awaited` the tasks that a task is waiting for when it is cancelled. Return a function that ends this.
+
+    Afterwards asyncio has forgotten them, and it has no hook for a cancel.
+    """
+    cancel = task.cancel
+
+    def record_and_cancel(*args: Any, **kwargs: Any) -> Any:
+        awaited.extend(reach([task], {}).tasks)
+        return cancel(*args, **kwargs)
+
+    task.cancel = record_and_cancel
+    if hasattr(cancel, "__self__"):  # the task's method, and not the wrapper of a step around this one
+        return lambda: delattr(task, "cancel")
+    return lambda: setattr(task, "cancel", cancel)
+
+
 def is_awaited_by_cleanup() -> bool:
     """Return True if a task's `finally` block waits for the current task, as through `shield` or `gather`."""
     return any(has_cleanup(_frames(task)) and asyncio.current_task() in reach([task], {}).tasks for task in job_tasks())

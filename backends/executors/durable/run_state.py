@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar
 from callboard.backends.executors.durable.call_sites import has_cleanup, job_frames
 from callboard.backends.executors.durable.step_memory import StepMemory, store_of_jobs
 from callboard.backends.executors.imported import imported
+from callboard.backends.executors.leftovers import Leftovers
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
 from callboard.core.checks import DELAY_MAX_S
@@ -51,6 +52,18 @@ class Execution:
 
     stopped: Exception | None = None
     extra_s = 0.0
+    known_leftovers: Leftovers | None = None
+
+    @property
+    def executor(self) -> str:
+        """The kind of its worker process; empty if it runs in none."""
+        return ""
+
+    @property
+    def leftovers(self) -> Leftovers:
+        """What the run has started. All threads get the same object."""
+        found: Leftovers = self.known_leftovers or vars(self).setdefault("known_leftovers", Leftovers(self.executor))
+        return found
 
     @property
     def is_strict(self) -> bool:
@@ -78,6 +91,11 @@ class Execution:
 
     def log_event(self, event: str, fields: dict[str, Any]) -> None:
         """Send an event to the node's log."""
+
+
+def execution_of(context: JobContext) -> Execution:
+    """Return the run that has this context."""
+    return vars(context.report).get("run") or Execution()
 
 
 class Sleeping(NamedTuple):
@@ -192,7 +210,7 @@ class RunState:
     def __init__(self, context: JobContext) -> None:
         """Set up the state without reading the store."""
         self.context = context
-        self.execution: Execution = vars(context.report).get("run") or Execution()
+        self.execution = execution_of(context)
         self.strict = self.execution.is_strict
         self.retried_errors: list[tuple[str, Exception]] = []
         self.memory = StepMemory(context.job_id, context.token)

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import os
-import signal
 import threading
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from callboard.backends.executors.programs import Programs
 from callboard.backends.executors.statements import cancel_statements, interruption_for, stacks_of, statements_in
-from callboard.backends.system import LINUX, NS, boot_ns, process_start
+from callboard.backends.system import NS, WINDOWS, boot_ns
 from callboard.core.execution.stopping import StepTimeout
 
 if TYPE_CHECKING:
-    import subprocess
     from collections.abc import Callable
+
+    from callboard.backends.executors.leftovers import Leftovers
 
 
 class Attempt:
@@ -28,13 +27,14 @@ class Attempt:
         helpers: The unfinished work that it has given to other threads; for each, its thread once it has begun.
         inner: The running attempts of the steps within it.
         tasks: The asyncio tasks that it has left, if it was stopped.
+        awaited_tasks: The tasks that it was waiting for when it was cancelled.
         count: Records that a stop has used up this attempt.
         is_cancelled: Returns True once an asyncio timeout around the step has cancelled it.
     """
 
     is_cancelled: Callable[[], bool] = bool
 
-    def __init__(self, name: str, count: Callable[[], None], stopped: set[Attempt]) -> None:
+    def __init__(self, name: str, count: Callable[[], None], stopped: set[Attempt], leftovers: Leftovers) -> None:
         """Begin an attempt in the calling thread. It adds itself to `stopped` when it is stopped."""
         self.name, self.count, self._stopped = name, count, stopped
         self.inner: set[Attempt] = set()
@@ -42,8 +42,8 @@ class Attempt:
         self.stopped_ns = self.deadline_ns = 0
         self.timed_out = self.is_interrupted = self.is_committing = self.has_ended = False
         self.helpers: dict[object, int | None] = {}
-        self.processes: list[subprocess.Popen[Any]] = []
-        self._descendants: dict[int, int | None] = {}
+        self.programs, self._leftovers = Programs(), leftovers
+        self.awaited_tasks: list[Any] = []
         self.tasks: list[Any] = []
 
     def limit(self, timeout_s: float | None) -> None:
@@ -68,16 +68,9 @@ class Attempt:
         self.is_interrupted |= self.thread == thread
         self.stopped_ns = self.stopped_ns or boot_ns()
         self._stopped.add(self)
-        self._find_descendants()
+        self._leftovers.record_stop(self.programs, is_timeout=self.timed_out)
         for attempt in list(self.inner):
             attempt.stop(thread)
-
-    def _find_descendants(self) -> None:
-        """Remember its subprocesses' own children now: `subprocess.run` kills only the shell, and orphans them."""
-        if LINUX and (roots := [process.pid for process in self.processes if process.returncode is None]):
-            from callboard.backends.executors.linux import descendants, processes  # noqa: PLC0415 - Linux only
-
-            self._descendants.update((pid, process_start(pid)) for pid in descendants(roots, processes(os.getpid())))
 
     def time_out(self, thread: int, interrupt: Callable[[type[BaseException]], None]) -> None:
         """Raise its timeout in the thread that calls its function, and cancel its statements."""
@@ -85,35 +78,37 @@ class Attempt:
         self.stop(thread)
         statements = statements_in(self._stacks(thread))
         interrupt(interruption_for(thread, statements, StepTimeout))
-        cancel_statements(statements)
+        cancel_statements(statements, self._leftovers)
+        if WINDOWS or thread != threading.main_thread().ident:  # no signal ends its wait
+            self.programs.kill(only_awaited=True)
 
     def end(self) -> None:
-        """Record that its function has ended. If it was stopped, kill its subprocesses."""
+        """Record that its function has ended. If it was stopped, kill the subprocesses that no other job can use."""
         if self.stopped_ns:
-            self._find_descendants()
-            for process in self.processes:
-                with suppress(OSError):  # gone, or another user's: `is_running` shows the latter
-                    process.kill()
-            for pid in self._live_descendants():
-                with suppress(OSError):
-                    os.kill(pid, signal.Signals["SIGKILL"])
+            self.programs.kill(only_awaited=self._leftovers.shares_process)
+            self._leftovers.tasks += [task for task in self.tasks if not self._awaits(task)]
         self.has_ended = True
 
-    def cancel_statements(self) -> None:
-        """Cancel the statements that its helper threads wait for, unless that is its commit."""
+    def unblock_helpers(self) -> None:
+        """Kill the subprocesses and cancel the statements that its helper threads wait for, except for its commit."""
+        if self.has_ended:
+            self.programs.kill(only_awaited=True)
         if not self.is_committing:
-            cancel_statements(statements_in(self._stacks()))
+            cancel_statements(statements_in(self._stacks()), self._leftovers)
+
+    def _awaits(self, task: Any) -> bool:
+        return bool(task.cancelling()) or task in self.awaited_tasks
 
     def _stacks(self, *more: int) -> dict[int, list[Any]]:
         return stacks_of({*more, *filter(None, list(self.helpers.values()))})
 
-    def _live_descendants(self) -> list[int]:
-        return [pid for pid, started in list(self._descendants.items())
-                if started is not None and started >= 0 and process_start(pid) == started]
+    @property
+    def running_tasks(self) -> list[Any]:
+        """Those of `tasks` that may still have an effect."""
+        return [task for task in self.tasks if not task.done() and task.get_loop().is_running()]
 
     @property
     def is_running(self) -> bool:
-        """True while its function, or anything that it has started, may still have an effect."""
-        return bool(not self.has_ended or self.helpers or self._live_descendants()
-                    or any(process.poll() is None for process in self.processes)
-                    or any(not task.done() and task.get_loop().is_running() for task in self.tasks))
+        """True while its function or its threads run, or a task or subprocess that it was blocked on."""
+        return bool(not self.has_ended or self.helpers or self.programs.are_dying
+                    or any(map(self._awaits, self.running_tasks)))

@@ -102,6 +102,8 @@ class StepCall(Checkpoint):
             return
         entry, now_ms = memory.TRIES + self.call.key, store_of_jobs().store_now_ms()
         if self._retry_s is not None:
+            if self.state.execution.leftovers.is_broken:  # the job sleeps, and goes on in another process
+                self._retry_s = max(self._retry_s, _SLEEP_MIN_MS / 1000)
             self.memory.add(entry, self._tries._replace(due_ms=now_ms + round(self._retry_s * 1000)).pack())
         self._tries, self._retry_s = tries_of(self.memory.find(entry)), None
         if self._tries.stopped_in is not None and self.state.was_retried_since(self._tries.stopped_in):
@@ -158,6 +160,7 @@ class StepCall(Checkpoint):
             if self._is_plain_transaction:  # shielded, since Django would hold a cancel back until after the commit
                 task = asyncio.ensure_future(in_database_thread(self._transact_in_thread))
                 task.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
+                self._current.awaited_tasks.append(task)
                 returned(await asyncio.shield(task))
             else:
                 returned(await (self._transact_async() if self.call.in_transaction else self._call_async()))
@@ -196,12 +199,15 @@ class StepCall(Checkpoint):
     async def _call_async(self) -> Any:
         import asyncio  # noqa: PLC0415 - async jobs only
 
+        from callboard.backends.executors.durable.async_tasks import watch_cancel  # noqa: PLC0415 - as above
+
         attempt, limit, task = self._current, asyncio.timeout(self._timeout_s), asyncio.current_task()
         cancels = 0 if task is None else task.cancelling()
         timeouts = timeouts_of(self.state.context)
         fired = timeouts.last_fired
         # The count alone proves nothing: some libraries cancel their own task, and never uncancel it.
         attempt.is_cancelled = lambda: timeouts.last_fired != fired and task is not None and task.cancelling() > cancels
+        unwatch = watch_cancel(task, attempt.awaited_tasks)
         try:
             async with limit:
                 value = self._call()
@@ -211,6 +217,7 @@ class StepCall(Checkpoint):
                 raise StepTimeout from error
             raise
         finally:  # also if the function has swallowed the cancel
+            unwatch()
             attempt.timed_out |= limit.expired()
             if limit.expired() or (attempt.stopped_ns and task is not None and task.cancelling() > cancels):
                 attempt.stop(attempt.thread)
@@ -300,7 +307,8 @@ class StepCall(Checkpoint):
         follow_subprocesses()
         follow_process_pools()
         attempt = call.attempt = self._current = Attempt(
-            self.name, partial(self._count_stop, self._tries.attempts + 1), self.state.stopped_attempts)
+            self.name, partial(self._count_stop, self._tries.attempts + 1), self.state.stopped_attempts,
+            self.state.execution.leftovers)
         siblings: set[Attempt] = call.outer.attempt.inner if call.outer and call.outer.attempt else set()
         call.inner, mark = inner, current_step.set(call)
         try:

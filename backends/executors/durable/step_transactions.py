@@ -187,9 +187,9 @@ class Transaction:
         if (self.is_stand_in or self._call.is_cleanup or threading.current_thread() is not threading.main_thread()
                 or self._store.characteristics.name != "sqlite"):
             return nullcontext()
-        threads = [threading.get_ident()]
+        threads, leftovers = [threading.get_ident()], self._call.state.execution.leftovers
         after_s = max(0.0, self._call.state.left_s()) + _SIGNAL_S
-        return raising([(after_s, lambda _: cancel_statements(statements_in(stacks_of(threads))))])
+        return raising([(after_s, lambda _: cancel_statements(statements_in(stacks_of(threads)), leftovers))])
 
     def _claim(self, put: Put, connection: object) -> None:
         if not self._store.claim_within([put], connection, rings=""):

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NoReturn
 from callboard.backends.executors.durable.async_timeouts import main_task
 from callboard.backends.executors.durable.call_sites import has_cleanup, job_frames
 from callboard.backends.executors.durable.run_state import cleaning_up, in_loop
+from callboard.backends.executors.leftovers import left_running
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import Snooze, TimeLimitExceeded
 from callboard.core.execution.error_groups import decisive
@@ -88,6 +89,7 @@ def unfinished(state: RunState, call: Call | None = None) -> list[Attempt]:
     for attempt in list(state.stopped_attempts):
         if not attempt.is_running:
             state.stopped_attempts.discard(attempt)
+            _report_left(state, attempt)
         elif boot_ns() - attempt.stopped_ns > WAIT_MAX_S * NS:
             state.stopped_attempts.discard(attempt)
             report_running(state, attempt.name)
@@ -96,8 +98,15 @@ def unfinished(state: RunState, call: Call | None = None) -> list[Attempt]:
     return found
 
 
+def _report_left(state: RunState, attempt: Attempt) -> None:
+    pids, tasks = attempt.programs.left, attempt.running_tasks
+    if pids or tasks:
+        state.add_warning("left_running", attempt.name, left_running(f"step {attempt.name!r}", pids, len(tasks)))
+
+
 def report_running(state: RunState, step: str) -> None:
     """Warn that the job no longer waits for a stopped step, or fail a strict job."""
+    state.execution.leftovers.reason = "a thread or task of a stopped step"
     state.warn("step_still_running", step,
                f"a thread or task of step {step!r} still runs {WAIT_MAX_S:g} s after the step was stopped, and may "
                "take effect after its retry, fallback or compensation: give its blocking calls a timeout of their own")
@@ -120,7 +129,7 @@ def wait_for_stopped(state: RunState, call: Call | None = None) -> None:
     """Block until the work of stopped steps has ended, and cancel its statements meanwhile."""
     while state.stopped_attempts and (attempts := unfinished(state, call)):
         for attempt in attempts:
-            attempt.cancel_statements()
+            attempt.unblock_helpers()
         time.sleep(_POLL_S)
 
 
@@ -130,7 +139,7 @@ async def await_stopped(state: RunState, call: Call | None = None) -> None:
 
     while state.stopped_attempts and (attempts := unfinished(state, call)):
         # Not in the loop's thread pool, which the stopped work may fill.
-        threads = [threading.Thread(target=one.cancel_statements, daemon=True) for one in attempts if one.helpers]
+        threads = [threading.Thread(target=one.unblock_helpers, daemon=True) for one in attempts if one.helpers]
         for thread in threads:
             thread.start()
         await asyncio.sleep(_POLL_S if threads else _POLL_S / 10)

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import random
+import subprocess
 import threading
 
 import callboard
@@ -60,3 +63,30 @@ def _processing(look):
 
 
 _WAYS = {"thread": _thread, "futures": _futures, "processing": _processing}
+
+
+@callboard.job
+def calls_by_keyword():
+    """Call each function that a worker process patches, with the original's parameter names."""
+    from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - see above
+    from multiprocessing.pool import ThreadPool  # noqa: PLC0415 - see above
+
+    with ThreadPool(1) as pool, ThreadPoolExecutor() as executor:
+        seen = [pool.apply_async(func=who, args=(1,)).get(), pool.apply(func=who), *pool.map(func=who, iterable=[1]),
+                *pool.imap(func=who, iterable=[1]), *pool.imap_unordered(func=who, iterable=[1])]
+        names = {"fn": 1, "func": 2, "function": 3, "pool": 4, "self": 5}
+        assert executor.submit(dict, **names).result() == names
+    threading.Thread.start(self=threading.Thread())
+    process = subprocess.Popen(args=["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    assert (process.communicate(input=b"x", timeout=60)[0], subprocess.Popen.wait(self=process)) == (b"x", 0)
+    os.chdir(path=".")
+    assert os.system(command="true") == 0
+    random.seed(a=1)
+
+    async def in_a_loop():
+        asyncio.get_running_loop().call_at(when=0, callback=int)
+        cat = await asyncio.create_subprocess_exec("cat", stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        assert (await cat.communicate(input=b"x"))[0] == b"x"
+
+    asyncio.run(in_a_loop())
+    return seen

@@ -14,7 +14,7 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 
 FOLDERS = {"bootstrap": "callboard"} | {name: f"callboard.{name}" for name in ("core", "backends", "actors")}
-LOCKS = ("base", "dev", "audit", "lowest", "windows", "site", "release", "agents")
+LOCKS = ("base", "dev", "audit", "lowest", "windows", "site", "release", "agents", "native", "search")
 
 
 @pytest.fixture(scope="module")

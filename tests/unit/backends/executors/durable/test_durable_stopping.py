@@ -345,3 +345,40 @@ def test_stuck_step_is_reported_before_its_process_would_be_killed(lab, in_threa
 
     lab.start(lambda: current_job().step("charge", charge), max_attempts=1)
     assert lab.did == [[("step_still_running", "charge")]]
+
+
+async def clean_up_slowly(work):
+    try:
+        await asyncio.Event().wait()
+    finally:
+        await work
+
+
+@pytest.mark.parametrize("block_on", [
+    asyncio.shield, lambda work: asyncio.wait([asyncio.create_task(work)]),
+    lambda work: asyncio.wait_for(asyncio.shield(work), 60),
+    lambda work: asyncio.gather(asyncio.sleep(60), clean_up_slowly(work))])
+def test_stopped_step_awaits_only_the_tasks_that_it_was_blocked_on(lab, block_on):
+    async def order():
+        job, begun, stopped, kept = current_job(), asyncio.Event(), asyncio.Event(), []
+
+        async def charge():
+            await stopped.wait()
+            await asyncio.sleep(0.05)  # the slow call
+            lab.do("charged")
+
+        async def pay():
+            kept.append(asyncio.create_task(asyncio.Event().wait()))  # a client's keep-alive
+            asyncio.get_running_loop().call_soon(begun.set)
+            await block_on(charge())
+
+        task = asyncio.create_task(job.astep("pay", pay))
+        await begun.wait()
+        task.cancel()
+        stopped.set()
+        await asyncio.wait([task])
+        await job.astep("refund", lab.do, "refunded")
+        assert not kept[0].done()
+
+    assert (lab.start(order, strict=True), lab.did) == (["completed"], ["charged", "refunded"])
+    assert warnings_of(lab) == [("left_running", "pay")]
