@@ -13,7 +13,7 @@ import msgspec
 
 from callboard.backends.store.refusals import StoreClosed
 from callboard.core import errors
-from callboard.core.codec import SMALL
+from callboard.core.codec import SMALL, unpackb
 from callboard.core.errors import CodecError, PushOutcomeUnknown, QueueError, StoreError, Unserialisable, in_words
 from callboard.core.kv import values
 from callboard.core.kv.groups import shared_keys
@@ -106,8 +106,8 @@ def frame(*parts: object) -> bytes:
 def decode(body: bytes | memoryview) -> Any:
     """Decode a frame's body, with tuples for lists. Raises CodecError."""
     try:
-        return msgpack.unpackb(body, use_list=False, strict_map_key=False, object_hook=_record,
-                               unicode_errors="surrogatepass", max_ext_len=0)
+        return unpackb(body, use_list=False, strict_map_key=False, object_hook=_record,
+                       unicode_errors="surrogatepass", max_ext_len=0)
     except (KeyError, TypeError, ValueError, msgpack.UnpackException) as error:
         raise CodecError(f"not a frame of the store relay: {type(error).__name__}", cause=error) from error
 

@@ -44,9 +44,11 @@ def _inputs_in(body: bytes) -> slice | None:
     reader.feed(body)
     try:
         for _ in range(reader.read_map_header()):
-            key, start = reader.unpack(), reader.tell()
+            key_start = reader.tell()
+            reader.skip()  # not `unpack`, which would allocate whatever a hostile key claims
+            start = reader.tell()
             reader.skip()
-            if key == INPUTS:
+            if decode(body[key_start:start]) == INPUTS:
                 return slice(start, reader.tell())
     except (ValueError, TypeError, msgpack.UnpackException) as error:
         raise CodecError("the body of a workflow's job can't be read", cause=error) from error

@@ -6,12 +6,11 @@ from collections import Counter
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-import msgpack
-
 from callboard.backends.resources import files
 from callboard.backends.store.redis.client import Refused, pack
 from callboard.backends.store.redis.part import SCHEMA, UNDER_WAY, pack_arguments, run_script
 from callboard.backends.store.redis.scripts import Script
+from callboard.core.codec import unpackb
 from callboard.core.errors import StoreError
 
 if TYPE_CHECKING:
@@ -143,7 +142,7 @@ class Commands:
 
 def of_lua(data: bytes) -> Any:
     """Decode msgpack from a script. Its strings are bytes."""
-    return msgpack.unpackb(data, raw=True)
+    return unpackb(data, raw=True)
 
 
 def raw(value: object) -> bytes:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgpack
 
 from callboard.core.caches import transient_cache
+from callboard.core.codec import unpackb
 from callboard.core.error_record import encode_error
 from callboard.core.errors import CodecError, StoreError
 from callboard.core.execution.run_entries import progress_in
@@ -205,7 +206,7 @@ def _run(found: Any) -> RunRecord:
 def _unpack(data: bytes) -> Any:
     """Decode msgpack from a script. Its strings are bytes."""
     try:
-        return msgpack.unpackb(data, raw=True, strict_map_key=False)
+        return unpackb(data, raw=True, strict_map_key=False)
     except (ValueError, TypeError, msgpack.UnpackException, msgpack.StackError) as problem:
         raise CodecError(f"it was not encoded by a callboard script: {problem}", cause=problem) from problem
 

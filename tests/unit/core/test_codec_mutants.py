@@ -16,7 +16,7 @@ EXTENSION = msgpack.packb(msgpack.ExtType(7, b"x"))
 
 def without(monkeypatch, **limits):
     """Decode with other limits than ours."""
-    monkeypatch.setattr(codec.msgpack, "unpackb", lambda data, **given: UNPACK(data, **given | limits))
+    monkeypatch.setattr(codec, "unpackb", lambda data, **given: UNPACK(data, **given | limits))
 
 
 def arrays_are_unbounded(monkeypatch):
