@@ -63,9 +63,10 @@ def _declare(app: Any, name: str, entry: Mapping[str, Any]) -> None:
         if tick_s is None:  # an operator runs the entry
             call.apply_async(task_id=str(uuid.uuid5(uuid.NAMESPACE_OID, job_id)))
             return
-        for instant_s in due_s(when, zone, tick_s, _pushed_s(job_id, tick_s)):
-            ahead = timing(call.options, instant_s, time.time()) if instant_s > tick_s else {}
-            call.apply_async(task_id=task_id(name, instant_s), **ahead)
+        pushed_s = _pushed_s(job_id, tick_s)
+        given = {"expires": getattr(app.tasks.get(call.task), "expires", None), **call.options}
+        for instant_s in due_s(when, zone, tick_s, pushed_s):
+            call.apply_async(task_id=task_id(name, instant_s), **timing(given, max(instant_s, pushed_s), time.time()))
 
     push.__module__, push.__qualname__ = MODULE, name
     options = routed(app.conf.task_routes, call.task, call.args, call.kwargs, call.options, None)
@@ -101,14 +102,16 @@ def due_s(when: schedule | crontab, zone: str, tick_s: int, pushed_s: float) -> 
     return [tick_s]
 
 
-def timing(options: Mapping[str, Any], instant_s: int, now_s: float) -> dict[str, Any]:
-    """Return the options for a call pushed ahead of its instant, from which `countdown` and `expires` count."""
-    found = {"eta": datetime.fromtimestamp(instant_s + (options.get("countdown") or 0), UTC), "countdown": 0}
+def timing(options: Mapping[str, Any], instant_s: float, now_s: float) -> dict[str, Any]:
+    """Return the options by which `countdown` and `expires` count from the instant when Celery's beat would send."""
+    found: dict[str, Any] = {}
+    if options.get("countdown") or instant_s > now_s:
+        found = {"eta": datetime.fromtimestamp(instant_s + (options.get("countdown") or 0), UTC), "countdown": 0}
     expires = options.get("expires")
     if isinstance(expires, timedelta):
         expires = expires.total_seconds()
     if expires and isinstance(expires, (int, float)):
-        return {**found, "expires": max(instant_s - now_s, 0) + expires}
+        return {**found, "expires": instant_s + expires - now_s}
     return found
 
 

@@ -29,6 +29,7 @@ class Context:
     id: str | None = None
     ignore_result: bool = False
     is_eager: bool = False
+    is_entering: bool = False  # within a subclass's `__call__`, and not yet in the task's function
     logfile: Any = None
     loglevel: Any = None
     origin: str | None = None

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.celery.exceptions import NotKept, Unsupported
 from callboard.celery.rates import rate_of
-from callboard.celery.settings import Setting, problem_of
+from callboard.celery.settings import HIGHER_FIRST, Setting, problem_of
 from callboard.core.checks import did_you_mean
 
 if TYPE_CHECKING:
@@ -24,12 +24,13 @@ PROPERTIES: Final = ("app_id", "correlation_id", "reply_to", "message_id", "time
 TASK_OPTIONS: Final = {option.name: option for option in (
     *(Setting(name, "works") for name in (
         "name", "bind", "base", "max_retries", "default_retry_delay", "autoretry_for", "dont_autoretry_for",
-        "retry_kwargs", "retry_backoff", "retry_backoff_max", "retry_jitter", "ignore_result", "queue", "priority",
+        "retry_kwargs", "retry_backoff", "retry_backoff_max", "retry_jitter", "ignore_result", "queue",
         "expires", "throws", "typing", "serializer", "routing_key", "shared", "lazy", "soft_time_limit",
         "track_started", "trail", "reject_on_worker_lost", "retry_on_worker_lost", "pydantic", "pydantic_strict",
         "pydantic_context", "pydantic_dump_kwargs")),
     Setting("rate_limit", "differs", "it holds for all nodes together, not for each"),
     Setting("time_limit", "differs", _HARD),
+    Setting("priority", "differs", HIGHER_FIRST),
     Setting("store_eager_result", "differs", "eager results are not stored"),
     *(Setting(name, "moot", _AGAIN) for name in (
         "acks_late", "acks_on_failure_or_timeout", "acks_on_failure", "acks_on_timeout")),
@@ -44,12 +45,13 @@ TASK_OPTIONS: Final = {option.name: option for option in (
 )}
 CALL_OPTIONS: Final = {option.name: option for option in (
     *(Setting(name, "works") for name in (
-        "args", "kwargs", "countdown", "eta", "expires", "queue", "priority", "headers", "link", "link_error", "retry",
+        "args", "kwargs", "countdown", "eta", "expires", "queue", "headers", "link", "link_error", "retry",
         "retry_policy", "ignore_result", "routing_key", "serializer", "shadow", "throw", "soft_time_limit",
         "argsrepr", "kwargsrepr", "group_id", "group_index", "root_id", "parent_id", "retries", "add_to_parent",
         "replaced_task_nesting", "chord", *PROPERTIES)),
     Setting("task_id", "differs", "reusing an id does not create a second job"),
     Setting("time_limit", "differs", _HARD),
+    Setting("priority", "differs", HIGHER_FIRST),
     *(Setting(name, "moot", _BROKER) for name in (
         "producer", "connection", "compression", "delivery_mode", "expiration", "mandatory", "immediate", "publisher",
         "exchange_type", "declare", "timeout", "confirm_timeout")),

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import platform
+import sys
 import time
 import warnings
 from datetime import UTC, datetime, timedelta
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.celery import signals
@@ -18,6 +20,7 @@ from callboard.celery.options import PROPERTIES, check_call
 from callboard.celery.rates import order_at_push, rate_key
 from callboard.celery.remote import job_id_of
 from callboard.celery.routes import queue_of, routed
+from callboard.celery.settings import HIGHER_FIRST
 from callboard.connections import default_queue
 from callboard.core.checks import DELAY_MAX_S, seconds
 from callboard.core.definitions.options import PRIORITY_MAX
@@ -132,6 +135,8 @@ def _seconds(limit: Any) -> float | None:
 def _of_callboard(conf: Any, options: Mapping[str, Any]) -> dict[str, Any]:
     """Translate Celery's options to push options. The soft time limit is not one: the run enforces it."""
     priority = options.get("priority")
+    if priority is not None and str(conf.broker_url).startswith(("redis", "sentinel", "valkey")):
+        warnings.warn(f"{HIGHER_FIRST}, and then remove broker_url, which ends this warning", NotKept, stacklevel=2)
     if isinstance(priority, int) and priority > PRIORITY_MAX:
         warnings.warn(f"priority={priority} counts as {PRIORITY_MAX}, the highest one", NotKept, stacklevel=2)
         priority = PRIORITY_MAX
@@ -191,14 +196,22 @@ def push_with_retries(job: BoundJob | Workflow, given: dict[str, Any], conf: Any
     while True:
         try:
             default_queue().push(job, **given)
-        except StoreUnavailable:
+        except StoreUnavailable as error:
             if retries is not None and tried >= retries:
+                if kombu := sys.modules.get("kombu.exceptions"):  # Celery's manual has projects catch kombu's class
+                    ours: Any = type(error)
+                    error.__class__ = _subclass_of_both(ours, kombu.OperationalError)
                 raise
             tried += 1
             time.sleep(wait_s)
             wait_s = min(wait_s + float(policy.get("interval_step") or 0), float(policy.get("interval_max") or 1))
         else:
             return
+
+
+@cache
+def _subclass_of_both(ours: Any, theirs: Any) -> Any:
+    return ours if issubclass(ours, theirs) else type(ours.__name__, (ours, theirs), {"__module__": ours.__module__})
 
 
 def family() -> dict[str, Any]:

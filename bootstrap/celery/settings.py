@@ -113,6 +113,10 @@ class Setting(NamedTuple):
     note: str = ""
 
 
+RUNS_AGAIN: Final = ("a task whose node dies runs again all the same; if it must never start twice, run Celery itself "
+                     "(callboard node --celery)")
+"""The difference for a project that switches `acks_late` off."""
+HIGHER_FIRST: Final = "higher priorities go first, as with RabbitMQ; reverse numbers that were chosen for Redis"
 _STORE: Final = "jobs and results are in callboard's store (--store, CALLBOARD_STORE)"
 _NODE: Final = "it is a setting of callboard's nodes"
 _LOGS: Final = "nodes have logs of their own (--log-format, --log-file)"
@@ -258,6 +262,8 @@ def problem_of(name: str, value: object) -> str:
 
 def notice_of(name: str, value: object) -> str:
     """Describe how an accepted value behaves differently from Celery, or return ""."""
+    if name == "task_acks_late" and value is False:
+        return f"{name}: {RUNS_AGAIN}"
     if name == "result_backend" and isinstance(value, str) and value.startswith("django-db"):
         return f"result_backend={value!r}: django-celery-results gets no rows, because {_STORE}"
     if name in _SERIALIZERS and isinstance(value, str) and value not in ("json", "application/json"):

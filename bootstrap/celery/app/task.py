@@ -39,6 +39,7 @@ from callboard.celery.exceptions import (
 from callboard.celery.options import NOT_OF_RUNS, check_call, check_options
 from callboard.celery.publish import family, publish
 from callboard.celery.result import AsyncResult, EagerResult
+from callboard.celery.settings import RUNS_AGAIN
 from callboard.celery.trace import trace
 from callboard.celery.values import original, plain
 from callboard.core.job import current_job, job_here
@@ -176,6 +177,8 @@ class Task:
         super().__init_subclass__(**kwargs)
         check_options({name: vars(cls)[name] for name in ("Request", "Strategy", "rate_limit")
                        if isinstance(vars(cls).get(name), (str, type))})
+        if vars(cls).get("acks_late") is False:
+            warnings.warn(f"{cls.__name__} has acks_late=False: {RUNS_AGAIN}", NotKept, stacklevel=2)
 
     def __class_getitem__(cls, item: Any) -> GenericAlias:
         """Allow `Task[P, R]` in annotations."""
@@ -186,7 +189,14 @@ class Task:
         raise NotImplementedError(f"{type(self).__name__} has no run(): define it")
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        """Call the function directly."""
+        """Call the function directly, or for the run that has called a subclass's `__call__`."""
+        request = request_of(self)
+        if request is not None and request.is_entering:
+            request.is_entering = False  # a task that calls itself does so directly
+            try:
+                return self.run(*args, **kwargs)
+            finally:
+                request.is_entering = True
         push_request(self, Context(args=args, kwargs=kwargs))
         try:
             return self.run(*args, **kwargs)

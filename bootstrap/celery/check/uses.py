@@ -13,7 +13,7 @@ from callboard.celery.check.scopes import Def
 from callboard.celery.check.supported_api import member_of, named, parameters_of, refuses
 from callboard.celery.check.values import Code, Made, Maker, Method, Named, is_task, last_name, span_of, value_of
 from callboard.celery.options import CALL_OPTIONS, TASK_OPTIONS
-from callboard.celery.settings import problem_of
+from callboard.celery.settings import RUNS_AGAIN, problem_of
 from callboard.core.checks import did_you_mean
 
 if TYPE_CHECKING:
@@ -200,5 +200,7 @@ def _of_option(scope: Scope, given: ast.expr, option: Setting | None, what: str)
     value = value_of(given)
     if option.name == "serializer" and (problem := problem_of("task_serializer", value)):
         yield Finding(scope.source.path, given.lineno, "refused", what, problem)
+    elif option.name == "acks_late" and value is False:
+        yield Finding(scope.source.path, given.lineno, "differs", what, RUNS_AGAIN)
     elif option.treatment != "refused" or value:
         yield Finding(scope.source.path, given.lineno, option.treatment, what, option.note)

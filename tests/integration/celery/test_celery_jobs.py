@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from datetime import timedelta
 from unittest import mock
 
@@ -9,9 +10,9 @@ import celery_app as tasks
 import pytest
 
 from callboard import testing
-from callboard.celery import signals
+from callboard.celery import Celery, Task, signals
 from callboard.celery.current import apps
-from callboard.celery.exceptions import OperationalError, TaskRevokedError, Unsupported, WorkerLostError
+from callboard.celery.exceptions import NotKept, OperationalError, TaskRevokedError, Unsupported, WorkerLostError
 from callboard.celery.exceptions import TimeoutError as TaskTimeout
 from callboard.celery.remote import exception_of
 from callboard.core.errors import PushOutcomeUnknown, StoreUnavailable, TimeLimitExceeded
@@ -167,6 +168,66 @@ def test_a_push_is_repeated_by_its_policy(queue, monkeypatch):
     tries.clear()
     with pytest.raises(OperationalError):
         tasks.add.apply_async((1, 2), retry=False)
+
+
+def test_a_failed_push_is_also_kombus_error(queue, monkeypatch):
+    class KombusError(Exception):
+        """kombu stays out of this process."""
+
+    monkeypatch.setitem(sys.modules, "kombu.exceptions", mock.Mock(OperationalError=KombusError))
+    monkeypatch.setattr(queue, "push", mock.Mock(side_effect=PushOutcomeUnknown("no reply", ("one",))))
+    with pytest.raises(KombusError, match="no reply") as raised:
+        tasks.add.apply_async((1, 2), retry=False)
+    assert isinstance(raised.value, PushOutcomeUnknown)
+
+
+def test_a_base_class_that_wraps_the_call_keeps_the_request(queue):
+    class Wrapping(Task):
+        def __call__(self, *args, **kwargs):
+            return super().__call__(*args, **kwargs)
+
+    @Celery("wrapping").task(bind=True, base=Wrapping, name="wrapping.send", shared=False)
+    def send(self, *, is_inner=False):
+        if is_inner:
+            return self.request.called_directly
+        if not self.request.retries:
+            raise self.retry(countdown=0)
+        return [self.request.id, self.request.retries, self(is_inner=True)]
+
+    result = send.delay()
+    testing.drain(queue, delayed=True)
+    assert result.get() == [result.id, 1, True]
+
+
+def test_task_received_has_the_headers_where_celerys_request_has_them(queue):
+    seen = []
+
+    def received(request, **_):
+        seen.append((request.task_id, request.task_name, request.request_dict["trace"], request._request_dict["id"]))
+
+    signals.task_received.connect(received)
+    result = tasks.add.apply_async((1, 2), headers={"trace": "web-1"})
+    testing.drain(queue)
+    signals.task_received.disconnect(received)
+    assert seen == [(result.id, "celery_app.add", "web-1", result.id)]
+
+
+@pytest.mark.usefixtures("queue")
+@pytest.mark.filterwarnings("error")
+def test_priorities_that_were_chosen_for_redis_are_warned_of():
+    Celery(broker="amqp://").send_task("any", priority=0)
+    Celery(broker="redis://").send_task("any")
+    with pytest.warns(NotKept, match="higher priorities go first"):
+        Celery(broker="redis://").send_task("any", priority=0)
+
+
+@pytest.mark.usefixtures("queue")
+def test_switching_acks_late_off_is_warned_of():
+    app = Celery("early")
+    with pytest.warns(NotKept, match="runs again all the same"):
+        app.conf.task_acks_late = False
+    with pytest.warns(NotKept, match="runs again all the same"):
+        app.task(name="early.query", acks_late=False, shared=False)(lambda: None).delay()
 
 
 class OnlyHere(Exception):

@@ -10,8 +10,10 @@ import pytest
 from callboard import testing
 from callboard.celery import Celery
 from callboard.celery.beat import cron_of, declare_entries, due_s, timing
+from callboard.celery.current import apps
 from callboard.celery.exceptions import NotKept, Unsupported
 from callboard.celery.schedules import crontab, maybe_schedule, schedule
+from callboard.core.definitions.definition import BoundJob
 from callboard.core.records import ScheduleRow
 from callboard.core.registry import registry
 from callboard.core.scheduling.schedule import overdue
@@ -80,7 +82,23 @@ def test_countdown_and_expires_count_from_the_instant():
     options = {"expires": timedelta(seconds=10), "countdown": 2}
     assert timing(options, MONDAY_S, MONDAY_S - 50) == {
         "eta": datetime.fromtimestamp(MONDAY_S + 2, UTC), "countdown": 0, "expires": 60}
-    assert timing(options, MONDAY_S, MONDAY_S + 50)["expires"] == 10
+    assert timing(options, MONDAY_S, MONDAY_S + 50)["expires"] == -40
+
+
+@pytest.mark.parametrize("of_task", [False, True], ids=["entry", "task"])
+def test_expires_counts_from_the_tick_even_if_the_entry_waits_for_a_slot(of_task, monkeypatch):
+    monkeypatch.setattr(apps, "current", None)
+    app, seen = Celery("late"), []
+    app.task(name="late.tick", bind=True, expires=HOUR_S if of_task else None)(
+        lambda self: seen.append(datetime.fromisoformat(self.request.expires).timestamp()))
+    app.conf.beat_schedule = {
+        "late": {"task": "late.tick", "schedule": crontab(), "options": {} if of_task else {"expires": HOUR_S}}}
+    declare_entries(app)
+    tick = datetime.now(UTC).replace(second=0, microsecond=0) - timedelta(minutes=10)
+    with testing.as_default(testing.memory_queue(testing.FakeClock(tick), cron=False)) as queue:
+        queue.push(BoundJob(registry.get("beat:late"), {}), id=f"late:{tick:%Y%m%dT%H%M%SZ}")
+        testing.drain(queue).assert_no_failures()
+    assert seen == [pytest.approx(tick.timestamp() + HOUR_S, abs=60)]
 
 
 def test_an_operator_who_runs_an_entry_gets_its_task_once():
