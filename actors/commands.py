@@ -342,4 +342,6 @@ class Commands:
             running=tuple(running[:RUNNING_MAX]),
             version=parts.info.version,
             scraped=now_s - parts.scraped_s[0] < SCRAPED_S,
+            unready={pool.report.name: found for pool in list(parts.pools.values())
+                     if pool.report.slots and (found := pool.readiness()).is_notable},
         )

@@ -11,7 +11,9 @@ from callboard.core.records import Completed
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.core.execution.runs import ChildEvent, RunEnd, RunningJob
+    from callboard.core.execution.readiness import Readiness
+    from callboard.core.execution.runs import ChildEvent, RunEnd
+    from callboard.core.ports import Executor
     from callboard.core.records import Outcome, PoolReport, TakenJob, Token, TokenRange
 
 
@@ -19,12 +21,13 @@ class CompletionBuffer:
     """A buffer of finished runs and progress reports, which wakes the Worker once per batch."""
 
     def __init__(
-        self, wake: Callable[[], object], wake_progress: Callable[[], object],
+        self, wake: Callable[[], object], wake_progress: Callable[[], object], wake_readiness: Callable[[], object],
         log_event: Callable[[str, int, Token | None, dict[str, Any]], None],
     ) -> None:
-        """Start empty. `wake` and `wake_progress` notify the Worker; `log_event` logs an event."""
+        """Start empty. The `wake` functions notify the Worker; `log_event` logs an event."""
         self._wake = wake
         self._wake_progress = wake_progress
+        self._wake_readiness = wake_readiness
         self._log_event = log_event
         self._lock = threading.Lock()
         self._completed: list[TokenRange] = []
@@ -49,6 +52,10 @@ class CompletionBuffer:
             self._reserved += tokens
         if first:
             self._wake()
+
+    def on_readiness(self) -> None:
+        """Have the Worker report its capacity. Called on the executor's thread."""
+        self._wake_readiness()
 
     def on_events(self, events: Sequence[ChildEvent]) -> None:
         """Log worker process events, and keep each job's latest progress. Called on the executor's thread."""
@@ -116,15 +123,20 @@ def progress_of(fields: Mapping[str, object]) -> tuple[float | None, str]:
 class PoolState:
     """A pool's state for status requests. Read from other threads."""
 
-    def __init__(self, report: PoolReport, running: Callable[[], tuple[RunningJob, ...]], queue: str) -> None:
-        """Keep the last report, and a function that lists the running jobs."""
+    def __init__(self, report: PoolReport, executor: Executor, queue: str) -> None:
+        """Keep the last report, and the executor that knows the present."""
         self.report = report
-        self._running = running
+        self._executor = executor
         self._queue = queue
 
     def running(self) -> list[tuple[str, str, str, int, float]]:
         """Return (job id, name, queue, worker pid, start time by CLOCK_BOOTTIME) for each running job."""
-        return [(job.job_id, job.name, self._queue, job.child_pid, job.started_boot_s) for job in self._running()]
+        return [(job.job_id, job.name, self._queue, job.child_pid, job.started_boot_s)
+                for job in self._executor.running()]
+
+    def readiness(self) -> Readiness:
+        """Return the pool's ready slots."""
+        return self._executor.readiness()
 
 
 class Left(NamedTuple):

@@ -10,7 +10,7 @@ from callboard.actors.completions import CompletionBuffer
 from callboard.actors.output_writer import OutputWriter
 from callboard.actors.start_marks import POLL_S, StartMarks
 from callboard.core.errors import QueueError
-from callboard.core.messages import EndsReady, MarkDue, Marked, ProgressDue
+from callboard.core.messages import EndsReady, MarkDue, Marked, ProgressDue, ReadinessChanged
 from callboard.core.records import Held, Progress
 
 if TYPE_CHECKING:
@@ -85,7 +85,8 @@ class JobReports(Component):
         super().__init__(actor)
         self._pool = pool
         self.ends = CompletionBuffer(
-            actor.callback_for(self.name, EndsReady()), actor.callback_for(self.name, ProgressDue()), self._log_event)
+            actor.callback_for(self.name, EndsReady()), actor.callback_for(self.name, ProgressDue()),
+            actor.callback_for(self.name, ReadinessChanged()), self._log_event)
         self._reported_s = -PROGRESS_S
         self._reporting = False
         self.output = OutputWriter(self.parts.store, self.parts.clock, self._output_lost)

@@ -14,7 +14,7 @@ from callboard.core.execution.outcome import QueueDefaults
 from callboard.core.execution.prefetch import SUPPLY_MAX_S, Supply
 from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.execution.slots import order_for
-from callboard.core.messages import Adjust, DesiredChanged, MinuteDue, PoolChanged, StartsDue
+from callboard.core.messages import Adjust, DesiredChanged, MinuteDue, PoolChanged, ReadinessChanged, StartsDue
 from callboard.core.records import AssignedRange, PoolReport, SessionId, TakenJob, Token
 
 if TYPE_CHECKING:
@@ -93,10 +93,16 @@ class PoolCapacity(Component):
 
     def release_stuck(self) -> None:
         """Report the capacity, and release the prefetched jobs if they wait too long."""
-        stuck = self.supply.stuck(self.ended, self._pool.busy(), self.slots, self._pool.executor.capacity(SUPPLY_MAX_S))
+        ready = self._pool.executor.readiness().ready
+        stuck = self.supply.stuck(self.ended, self._pool.busy(), ready, self._pool.executor.capacity(SUPPLY_MAX_S))
         self.report(force=stuck)
-        if stuck:  # prefetched jobs wait behind long ones, and other nodes may have slots
+        if stuck:  # prefetched jobs wait behind long ones or for a process, and other nodes may have slots
             self._pool.executor.recall()
+
+    @handles(ReadinessChanged)
+    def readiness_changed(self, _message: ReadinessChanged) -> None:
+        """Offer the slots that have a worker process now."""
+        self.report(force=True)
 
     @handles(MinuteDue)
     def minute_due(self, _message: MinuteDue) -> None:
@@ -142,7 +148,7 @@ class PoolCapacity(Component):
             return
         report = PoolReport(pool.config.name, pool.config.queues, slots, capacity)
         self._reported = report
-        self.parts.pools[self.name] = PoolState(report, pool.executor.running, pool.config.name)
+        self.parts.pools[self.name] = PoolState(report, pool.executor, pool.config.name)
         self.tell(HEARTBEAT, PoolChanged(report))
 
 

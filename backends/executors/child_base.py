@@ -22,10 +22,10 @@ from callboard.backends.executors.django_db import (
 from callboard.backends.executors.job_hooks import Around
 from callboard.backends.executors.job_runner import Batch, Ending, Runs, in_a_line, with_timeout_message
 from callboard.backends.executors.job_threads import follow_subprocesses, follow_threads
-from callboard.backends.executors.lifecycle_hooks import HookFailed, print_cause, start_child, stop_child
+from callboard.backends.executors.lifecycle_hooks import SLOT_VARIABLE, HookFailed, print_cause, start_child, stop_child
 from callboard.backends.executors.process_state import surroundings
 from callboard.backends.executors.shared_memory import CELL_MAX_BYTES, CELL_READS, CHECK, MASK, REVOKED, SharedState
-from callboard.backends.executors.wire import READ_BYTES, FrameReader, FromChild, frame
+from callboard.backends.executors.wire import READ_BYTES, FrameReader, FromChild, ToChild, frame
 from callboard.backends.system import DONT_WAIT, NS, at_fork, boot_ns, fence, readable
 from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import CodecError
@@ -68,6 +68,9 @@ class ChildSettings(NamedTuple):
     Attributes:
         kind: process, thread or asyncio.
         memory_max_bytes: The limit of the process's data size.
+        start_deadline_s: The time of the boot clock by which it must be ready.
+        slot: The number of its slot, with the process executor.
+        is_standby: Another process still has that slot.
     """
 
     kind: str
@@ -75,6 +78,9 @@ class ChildSettings(NamedTuple):
     memory_max_bytes: int
     lines_per_s: int
     line_max: int
+    start_deadline_s: float
+    slot: int | None
+    is_standby: bool
 
 
 class Account:
@@ -155,9 +161,10 @@ class ChildBase:
         follow_subprocesses()
         if uses_django():
             watch_connections()
+        deadline_s = self._take_slot()
         try:
             inherited.reopen()
-            start_child(self.wait)
+            start_child(self.wait, deadline_s - boot_ns() / NS)
         except Exception as error:  # noqa: BLE001 - drivers raise what they like
             self._tell_failed(error)
             os._exit(NOT_STARTED)
@@ -167,6 +174,21 @@ class ChildBase:
                 False: Around([*before, *hooks.around], self.leave_if_forked),
                 True: Around([*before, *hooks.around, *behind], self.leave_if_forked),
             }
+
+    def _take_slot(self) -> float:
+        """Set the slot's number, wait until hooks may claim its device, and return the deadline for them."""
+        if self.settings.slot is None:
+            os.environ.pop(SLOT_VARIABLE, None)
+        else:
+            os.environ[SLOT_VARIABLE] = str(self.settings.slot)
+        if not (self.settings.is_standby and hooks.child_start):
+            return self.settings.start_deadline_s
+        self.channel.send(frame(FromChild.AWAITS_SLOT))
+        match self.receive(wait=True):
+            case [[ToChild.START, float(deadline_s)]]:
+                return deadline_s
+            case _:  # END: it is not needed any more
+                os._exit(0)
 
     def builtin_hooks(self) -> tuple[list[Callable[..., Any]], list[Callable[..., Any]]]:
         """Return the built-in hooks that go outside the app's, and those that go inside for async jobs.

@@ -12,8 +12,11 @@ from callboard.backends.executors.options import KINDS
 from callboard.backends.executors.pool import ChildPool
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import AppImportFailed, UnknownOption
+from callboard.core.execution.readiness import PROGRESS_S
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from callboard.backends.executors.options import ExecutorOptions, Kind
     from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.ports import Clock
@@ -23,8 +26,8 @@ _UNTOLD_MAX: Final = 200
 _TICK_S: Final = 0.25
 
 
-class _Crowded(AppImportFailed):
-    """The system refused a process or thread for the import. The settings are valid, so a retry may succeed."""
+class _Transient(AppImportFailed):
+    """The import timed out, or was refused a process or thread. The settings are valid, so a retry may succeed."""
 
     exit_code = 1
 
@@ -50,6 +53,8 @@ class HostBase:
         self.clock = clock
         self.io_loop = IoLoop("callboard-executors", clock)
         self.up = False
+        self.start_error = ""
+        self._tail: list[str] = []
         self.template_pid = 0
         self._pools: list[ChildPool] = []
         self._untold: deque[tuple[str, dict[str, str | float]]] = deque(maxlen=_UNTOLD_MAX)
@@ -58,19 +63,28 @@ class HostBase:
         self._error: AppImportFailed | None = None
         self._stopping = False
 
-    def start(self) -> tuple[JobSpec, ...]:
+    def start(self, on_progress: Callable[[float, str], None] | None = None) -> tuple[JobSpec, ...]:
         """See ExecutorHost."""
         self.io_loop.start()
         self.io_loop.call(self._launch)
-        if not self._imported.wait(self.options.import_timeout_s):
-            self._error = AppImportFailed(f"importing {', '.join(self.app)} took longer than "
-                                          f"{self.options.import_timeout_s:g} s; see ExecutorOptions.import_timeout_s")
+        self._await_import(on_progress)
         if self._error is not None:
             error = self._error
             self.stop()
             raise error
         self.io_loop.call(self._tick)
         return self._specs
+
+    def _await_import(self, on_progress: Callable[[float, str], None] | None) -> None:
+        begun_s, waited_s = self.clock.boot_s(), 0.0
+        while not self._imported.wait(min(PROGRESS_S, self.options.start_timeout_s - waited_s)):
+            waited_s = self.clock.boot_s() - begun_s
+            if waited_s >= self.options.start_timeout_s:
+                why = f"{', '.join(self.app)} is not loaded yet: {self.options.too_slow}"
+                self._error = _Transient("\n".join([why, *self._tail])[:WHY_MAX])
+                return
+            if on_progress is not None:
+                on_progress(waited_s, self._tail[-1] if self._tail else "")
 
     @property
     def source(self) -> list[object]:
@@ -106,6 +120,7 @@ class HostBase:
             return
         for pool in self._pools:
             pool.watch.tick()
+            pool.children.tick()
         self._rest()
         self.io_loop.later(self.clock.boot_s() + _TICK_S, self._tick)
 
@@ -115,7 +130,7 @@ class HostBase:
     def _failed(self, why: str, kind: str = "", *, crowded: bool = False) -> None:
         """Record that the app can't be imported. `kind` is the class name of the import's error."""
         if not self._imported.is_set():
-            error_class = _Crowded if crowded else AppImportFailed
+            error_class = _Transient if crowded else AppImportFailed
             self._error = error_class(f"{', '.join(self.app)} can't be imported: {why[:WHY_MAX]}", kind=kind)
             self._imported.set()
 

@@ -18,8 +18,7 @@ if TYPE_CHECKING:
     from callboard.backends.executors.job_hooks import Wait
 
 TAIL_LINES: Final = 15
-START_MAX_S: Final = 120
-"""The time limit for on_child_start hooks. A child that exceeds it prints its stack and is replaced."""
+SLOT_VARIABLE: Final = "CALLBOARD_SLOT"
 
 
 class HookFailed(Exception):
@@ -54,12 +53,12 @@ def start_node(wait: Wait, *, is_first: bool = True) -> list[str]:
     return warnings
 
 
-def start_child(wait: Wait, limit_s: float | None = START_MAX_S) -> None:
-    """Call the on_child_start hooks. Raises HookFailed. The process ends if they take longer than the limit."""
+def start_child(wait: Wait, limit_s: float | None) -> None:
+    """Call the on_child_start hooks. Raises HookFailed. If they outlast the limit, print their stack."""
     if not hooks.child_start:
         return
     if limit_s is not None:
-        faulthandler.dump_traceback_later(limit_s, exit=True)
+        faulthandler.dump_traceback_later(max(limit_s, 0.001))
     try:
         for function in hooks.child_start:
             _call("on_child_start", function, wait)

@@ -52,6 +52,7 @@ class ForkingHost(Protocol):
     clock: Clock
     io_loop: IoLoop
     up: bool
+    start_error: str
     template_pid: int
 
     @property

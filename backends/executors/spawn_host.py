@@ -59,7 +59,6 @@ class SpawnHost(HostBase):
         self._idents = itertools.count(1)
         self._alive: set[SpawnedProcess] = set()
         self._spare: SpawnedProcess | None = None
-        self._tail: list[str] = []
         self._shown = False
         self._ended = threading.Condition()
 
@@ -252,14 +251,16 @@ class SpawnHost(HostBase):
             self._failed(why if process.why else "\n".join([why, *self._tail]), process.error_kind)
         elif process.why and not self._stopping:
             self._log_event("child.import_failed", reason=why[:WHY_MAX])
+            if process.link is not None:
+                process.link.start.error = why
 
     def _rest(self) -> None:
         """Kill an unused spare, imports that have timed out, and children over their memory limit."""
         now_s = self.clock.boot_s()
         for process in list(self._alive):
             age_s = now_s - process.since_s
-            if not process.imported and age_s > self.options.import_timeout_s:
-                self._give_up(process, f"the import took longer than {self.options.import_timeout_s:g} s")
+            if not process.imported and age_s > self.options.start_timeout_s:
+                self._give_up(process, self.options.too_slow)
             elif process is self._spare and process.imported and age_s > SPARE_S:
                 self._spare = None
                 process.family.kill()

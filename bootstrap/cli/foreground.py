@@ -55,7 +55,7 @@ def load(config: Config, app: tuple[str, ...]) -> None:
 @contextmanager
 def as_on_a_node(definition: JobDefinition, *, trace: bool, as_json: bool) -> Generator[None]:
     """Run the start and stop hooks of a node and a worker process. `as_json` reserves standard output for JSON."""
-    from callboard.backends.executors.lifecycle_hooks import start_child, start_node, stop_child  # noqa: PLC0415 - as in load
+    from callboard.backends.executors.lifecycle_hooks import SLOT_VARIABLE, start_child, start_node, stop_child  # noqa: PLC0415 - as in load
     from callboard.backends.executors.stop_signal import NodeStopSignal  # noqa: PLC0415 - as in load
     from callboard.core.execution.stop_signal import put_up  # noqa: PLC0415 - as in load
     from callboard.testing.event_loops import wait_for  # noqa: PLC0415 - as in load
@@ -65,6 +65,7 @@ def as_on_a_node(definition: JobDefinition, *, trace: bool, as_json: bool) -> Ge
             stack.enter_context(redirect_stdout(sys.stderr))
         put_up(NodeStopSignal())  # never signals a shutdown: a job that waits for one keeps waiting
         start_node(wait_for)
+        os.environ.setdefault(SLOT_VARIABLE, "0")
         start_child(wait_for, limit_s=None)
         stack.callback(stop_child, wait_for, lambda error: hint(str(error)))
         if trace:

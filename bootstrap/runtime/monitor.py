@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 import pykka
 
 from callboard.actors.base import SUPERVISOR
+from callboard.core.execution.readiness import Readiness
 from callboard.core.messages import Hello
 from callboard.runtime.listener import Answer, Listener, text_response
 from callboard.runtime.scrapes import StoreReading
@@ -59,19 +60,28 @@ class Monitor(Listener):
         return text_response(HTTPStatus.OK, "it lives")
 
     def ready(self) -> Answer:
-        """Report whether the node accepts jobs, according to its session in the store."""
+        """Report whether the node accepts jobs, according to its session in the store and its worker processes."""
         parts, found = self._parts, None
         if not self._stopping and parts.serving[0]:
             found = next((view for view in parts.store.sessions() if view.info.boot_id == parts.info.boot_id), None)
         if self._stopping:
             why = "it is stopping, and takes nothing new"
         elif found is None:
-            why = "it has no session with the store: it starts, or waits for the store"
+            why = "it has no session with the store: it starts and imports the app, or waits for the store"
         elif found.draining:
             why = f"it is drained, by its name: `callboard drain {found.info.node} --off` gives it jobs again"
         else:
-            return text_response(HTTPStatus.OK, "it takes jobs")
+            return self._pools_ready()
         return text_response(HTTPStatus.SERVICE_UNAVAILABLE, why)
+
+    def _pools_ready(self) -> Answer:
+        """Report whether each pool with slots has a ready worker process."""
+        pools = {pool.name: Readiness(pool.slots, 0) for pool in self._parts.config.pools}
+        pools |= {state.report.name: state.readiness() for state in list(self._parts.pools.values())}
+        if empty := [one.describe(name, details=False) for name, one in pools.items() if one.slots and not one.ready]:
+            return text_response(HTTPStatus.SERVICE_UNAVAILABLE, "; ".join(empty))
+        short = [one.describe(name, details=False) for name, one in pools.items() if one.is_notable]
+        return text_response(HTTPStatus.OK, "; ".join(["it takes jobs", *short]))
 
     def numbers(self) -> NodeMetrics:
         """Return this node's metrics, and the cluster's while it leads and the store answers."""

@@ -113,6 +113,7 @@ from callboard.core.messages.work import (
     PollDue,
     ProgressDue,
     PruneDue,
+    ReadinessChanged,
     RecallsDue,
     RecallsRead,
     ReportDue,

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+import msgspec
+
+from callboard.core.execution.readiness import Readiness
 from callboard.core.messages.base import Message, message
 from callboard.core.messages.commands import ADMIN_COMMANDS, AdoptCluster
 from callboard.core.records import NewJob, PoolReport
@@ -44,6 +47,7 @@ class NodeStatus(Message, frozen=True):
         actors: The restart count of each actor, by name.
         running: Up to 1,000 running jobs, as (job id, name, queue, worker process id, seconds so far).
         scraped: A monitoring system reads its metrics.
+        unready: The pools whose worker processes fail to start, or are slow to, by name.
     """
 
     node: str
@@ -57,6 +61,7 @@ class NodeStatus(Message, frozen=True):
     running: tuple[tuple[str, str, str, int, float], ...]
     version: str = ""
     scraped: bool = False
+    unready: dict[str, Readiness] = msgspec.field(default_factory=dict[str, Readiness])
 
 
 @message(89)

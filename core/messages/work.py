@@ -63,6 +63,13 @@ class EndsReady(Message, frozen=True):
     coalesced: ClassVar[bool] = True
 
 
+@message(171)
+class ReadinessChanged(Message, frozen=True):
+    """Executor to Worker: the number of slots with a ready worker process has changed."""
+
+    coalesced: ClassVar[bool] = True
+
+
 @message(67)
 class Finished(Message, frozen=True):
     """Worker's store thread to the Worker: a batch of outcomes was sent.

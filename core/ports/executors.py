@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from callboard.core.definitions.job_spec import JobSpec
+    from callboard.core.execution.readiness import Readiness
     from callboard.core.execution.runs import ChildEvent, RunEnd, RunningJob
     from callboard.core.records import AssignedRange, Token, TokenRange
 
@@ -24,6 +25,10 @@ class ExecutorEvents(Protocol):
 
     def on_reserved(self, tokens: Sequence[Token]) -> None:
         """Receive `careful` jobs that have a slot reserved and will start on `Executor.admit`."""
+        ...
+
+    def on_readiness(self) -> None:
+        """Receive notice that the number of ready slots has changed."""
         ...
 
     def on_events(self, events: Sequence[ChildEvent]) -> None:
@@ -55,7 +60,11 @@ class Executor(Protocol):
         ...
 
     def capacity(self, ahead_s: float) -> int:
-        """Return the number of jobs that the pool may hold: its slots plus `ahead_s` of expected work for each."""
+        """Return the number of jobs that the pool may hold: its ready slots plus `ahead_s` of work for each."""
+        ...
+
+    def readiness(self) -> Readiness:
+        """Return the number of slots that have a ready worker process, and why the others have none."""
         ...
 
     def recall(self) -> None:
@@ -112,8 +121,10 @@ class Executor(Protocol):
 class ExecutorHost(Protocol):
     """A node's fork server ("template"), which imports the app once and forks every pool's children."""
 
-    def start(self) -> tuple[JobSpec, ...]:
+    def start(self, on_progress: Callable[[float, str], None] | None = None) -> tuple[JobSpec, ...]:
         """Start the fork server and wait until it has imported the app.
+
+        During a long import, `on_progress` gets the seconds so far and the last line that the app has printed.
 
         Raises:
             AppImportFailed: The app can't be imported; the message carries its traceback's last lines.

@@ -53,7 +53,7 @@ spec:
           startupProbe:
             httpGet: {path: /live, port: monitor}
             periodSeconds: 2
-            failureThreshold: 60  # the app has two minutes to be imported
+            failureThreshold: 60  # two minutes to reach the store; /live answers while the app is imported
           livenessProbe:
             httpGet: {path: /live, port: monitor}
             timeoutSeconds: 5

@@ -7,6 +7,7 @@ from collections import deque
 from concurrent.futures import ThreadPoolExecutor
 
 from callboard.core.definitions.job_spec import JobSpec
+from callboard.core.execution.readiness import Readiness
 from callboard.core.execution.runs import EndKind, RunEnd, RunningJob
 from callboard.core.records import TakenJobs, TokenRange
 
@@ -100,6 +101,9 @@ class FakeExecutor:
     def capacity(self, ahead_s):
         return self.slots * (self.host.per_slot if ahead_s else 1)
 
+    def readiness(self):
+        return Readiness(self.slots, self.slots)
+
     def recall(self):
         with self.lock:
             back, self.backlog = self.backlog, deque()
@@ -168,7 +172,7 @@ class FakeHost:
         self.clock, self.handler, self.per_slot, self.names = clock, handler, per_slot, names
         self.executors = {}
 
-    def start(self):
+    def start(self, _on_progress=None):
         return tuple(JobSpec(name) for name in self.names)
 
     def executor(self, pool, slots):

@@ -172,7 +172,7 @@ def test_stale_job_of_a_range_is_reported_and_not_counted():
 
 
 def test_last_progress_of_a_job_in_a_range_is_stored_with_its_outcome():
-    ends = CompletionBuffer(lambda: None, lambda: None, lambda *_: None)
+    ends = CompletionBuffer(lambda: None, lambda: None, lambda: None, lambda *_: None)
     ends.on_events([ChildEvent("job.progress", 1, ASSIGNMENT.at(1).token, {"fraction": 0.5, "message": "half"})])
     other = Completed(ASSIGNMENT.held(2), 3)
     assert ends.with_progress([Completed(ASSIGNMENT.held(0), 2), other]) == [

@@ -59,7 +59,7 @@ def test_the_summary_says_why_a_job_is_tried_again(bench):
 
 def test_a_worker_is_woken_for_each_end_that_comes_after_it_fetched_them():
     wakes = []
-    ends = CompletionBuffer(lambda: wakes.append("ends"), lambda: None, lambda *_: None)
+    ends = CompletionBuffer(lambda: wakes.append("ends"), lambda: None, lambda: None, lambda *_: None)
     ends.on_reserved([Token(1, 1)])
     ends.on_ends([Token(1, 2)], [])
     assert wakes == ["ends"], "once for all that gathers"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
+from callboard.core.execution.readiness import Readiness
 from callboard.core.execution.runs import EndKind, RunEnd, RunningJob
 from callboard.core.records import TakenJobs, TokenRange
 
@@ -31,7 +32,7 @@ class Host:
     def __init__(self, node: NodeContext) -> None:
         self._node = node
 
-    def start(self) -> tuple[JobSpec, ...]:
+    def start(self, on_progress: object = None) -> tuple[JobSpec, ...]:  # noqa: ARG002 - it takes no time
         return ()
 
     def executor(self, pool: str, slots: int) -> Children:
@@ -79,6 +80,9 @@ class Children:
 
     def capacity(self, ahead_s: float) -> int:
         return 0 if self._holding else self._slots + (AHEAD if ahead_s else 0)
+
+    def readiness(self) -> Readiness:
+        return Readiness(self._slots, self._slots)
 
     def recall(self) -> None:
         self._drop(self._backlog, EndKind.NOT_STARTED)

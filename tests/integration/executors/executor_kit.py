@@ -57,6 +57,10 @@ class Recorder:
             self.reserved += tokens
             self.changed.notify_all()
 
+    def on_readiness(self):
+        with self.changed:
+            self.changed.notify_all()
+
     def on_events(self, events):
         with self.changed:
             self.events += events

@@ -326,7 +326,7 @@ def test_jobs_that_kill_their_children_one_after_the_other_are_no_fault_of_the_c
     with running(kind, slots=1) as rig:
         for _ in range(5):  # in each child it is the first, and the last
             assert rig.run("exits_hard", status=1).kind == EndKind.CHILD_DIED
-            assert rig.pool.capacity() > 0
+            assert not rig.pool.readiness().error
         assert rig.pool.children._crashes == 0
         assert rig.run("nothing").kind == EndKind.COMPLETED
 

@@ -123,7 +123,7 @@ def test_an_app_whose_import_ends_the_process(tmp_path, text, why):
 
 
 def test_an_import_that_never_ends(tmp_path):
-    why = import_error(script(tmp_path, "import time\ntime.sleep(1000)"), import_timeout_s=0.5)
+    why = import_error(script(tmp_path, "import time\ntime.sleep(1000)"), start_timeout_s=0.5)
     assert "took longer than 0.5 s" in why
 
 
@@ -333,7 +333,7 @@ def test_a_template_that_cant_be_started_says_why_at_once_and_leaves_nothing_ope
 def check_a_failed_start():
     sys.executable = "/no/such/python"
     before = resources()
-    assert "its process could not be started: FileNotFoundError: [Errno 2]" in import_error(APP, import_timeout_s=5.0)
+    assert "its process could not be started: FileNotFoundError: [Errno 2]" in import_error(APP, start_timeout_s=5.0)
     assert resources() == before, resources() ^ before
 
 

@@ -127,7 +127,7 @@ def test_slots_are_bounded(rig):
 
 def test_the_capacity_grows_with_fast_jobs_and_is_the_slots_with_slow_ones(kind, tmp_path):
     with running(kind, slots=2) as rig:
-        assert rig.pool.capacity() == 2
+        eventually(lambda: rig.pool.capacity() == 2, 30, "both slots are ready")
         name, most = "nothing_async" if kind == "asyncio" else "nothing", 0
         for _ in range(200):  # on a machine that is busy elsewhere a job that does nothing takes long now and then
             rig.kinds(rig.submit(*(rig.job(name) for _ in range(50))))

@@ -76,7 +76,7 @@ def test_node_exports_its_own_work_and_the_leader_exports_totals(place):
         node.wait_event("dispatcher.term_begun")
         port = port_of(node)
         assert ask(port, "/live") == (200, "it lives\n")
-        assert ask(port, "/ready") == (200, "it takes jobs\n")
+        eventually(lambda: ask(port, "/ready") == (200, "it takes jobs\n"), 30.0, "a worker process is ready")
         fresh = eventually(lambda: ("callboard_slots", "default") in (seen := samples(port)) and seen, 20.0, "a pool")
         for key in (("callboard_jobs_ended_total", "boom", "default", "failed"), ("callboard_jobs", "default", "ready"),
                     ("callboard_job_duration_seconds_count", "boom", "default"),
@@ -207,7 +207,7 @@ def test_a_node_that_gets_no_jobs_is_not_ready_and_says_why(place):
         assert (status, "callboard drain n1 --off" in text) == (503, True), text
         assert ask(port, "/live")[0] == 200
         place.client.drain("n1", draining=False)
-        assert ask(port, "/ready") == (200, "it takes jobs\n")
+        eventually(lambda: ask(port, "/ready") == (200, "it takes jobs\n"), 30.0, "a worker process is ready")
         go = place.folder / "go"
         place.push("wait_for", "--arg", f"path={go}")
         eventually(Path(f"{go}.started").exists, 20.0, "it runs")
