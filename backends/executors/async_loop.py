@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import os
 import signal
 import sys
 import threading
@@ -12,11 +13,11 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any
 
-from callboard.backends.executors.child_base import COMPLETED, STARTED, ChildBase
+from callboard.backends.executors.child_base import COMPLETED, NOT_STARTED, STARTED, ChildBase
 from callboard.backends.executors.child_io import break_down
 from callboard.backends.executors.django_db import django_hook, uses_django
 from callboard.backends.executors.job_runner import Ending, Run, unjudged
-from callboard.backends.executors.process_state import surroundings
+from callboard.backends.executors.process_state import running_loop, surroundings
 from callboard.backends.executors.shared_memory import (
     BLOCKER,
     FIRST_SLOT,
@@ -31,7 +32,7 @@ from callboard.backends.executors.shared_memory import (
 from callboard.backends.executors.statements import interrupt_statements, limit_behind
 from callboard.backends.executors.thread_interrupt import Target
 from callboard.backends.executors.wire import ToChild
-from callboard.backends.system import SOFT_SIGNAL, WINDOWS, boot_ns, fence, limit_own_memory, waiting_for
+from callboard.backends.system import SOFT_SIGNAL, WINDOWS, boot_ns, fence, waiting_for
 from callboard.core.errors import TimeLimitExceeded
 from callboard.core.execution.runs import SLOTS_MAX, EndKind
 from callboard.core.job import enter_job, job_here
@@ -67,6 +68,10 @@ class AsyncChild(ChildBase):
         self._loop = asyncio.new_event_loop()
         asyncio.set_event_loop(self._loop)
         super().start(inherited)
+        if running_loop() is not None:
+            self._tell_failed(RuntimeError("the app's start has left an event loop running, as Playwright's sync API "
+                                           "does: use its async API, or the process executor"))
+            os._exit(NOT_STARTED)
 
     def builtin_hooks(self) -> tuple[list[Callable[..., Any]], list[Callable[..., Any]]]:
         """Return the built-in hooks. All go outside the app's own, since nothing may block within the loop."""
@@ -164,7 +169,6 @@ class AsyncChild(ChildBase):
         self._start()
 
     def _resize(self, slots: int) -> None:
-        limit_own_memory(self.settings.memory_max_bytes, slots)
         self._slots = slots
         self._free = [Slot(number) for number in reversed(range(slots)) if number not in self._busy]
         self._start()

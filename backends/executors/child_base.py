@@ -67,7 +67,6 @@ class ChildSettings(NamedTuple):
 
     Attributes:
         kind: process, thread or asyncio.
-        memory_max_bytes: The limit of the process's data size.
         start_deadline_s: The time of the boot clock by which it must be ready.
         slot: The number of its slot, with the process executor.
         is_standby: Another process still has that slot.
@@ -75,7 +74,6 @@ class ChildSettings(NamedTuple):
 
     kind: str
     slots: int
-    memory_max_bytes: int
     lines_per_s: int
     line_max: int
     start_deadline_s: float
@@ -168,6 +166,7 @@ class ChildBase:
         except Exception as error:  # noqa: BLE001 - drivers raise what they like
             self._tell_failed(error)
             os._exit(NOT_STARTED)
+        process_state.settle_loops()
         before, behind = self.builtin_hooks()
         if before or behind or hooks.around:
             self.around = {

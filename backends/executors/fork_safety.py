@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Final
 
 from callboard.backends.executors import linux
+from callboard.backends.executors.process_state import running_loop
 
 _FORK_SAFE: Final = frozenset({"jemalloc_bg_thd"})
 """Threads that a child does without. jemalloc, which pyarrow and polars contain, takes its locks around a fork."""
@@ -18,6 +19,8 @@ _FORK_SAFE: Final = frozenset({"jemalloc_bg_thd"})
 def unsafe_threads() -> list[str]:
     """Return the names of this process's other threads that a forked child may depend on."""
     names = _other_threads()
+    if running_loop() is not None:  # as of Playwright's sync API, whose driver all children would share
+        return [*names, "a running event loop"]
     # OpenBLAS ends its unnamed threads before a fork, and starts new ones on demand. Only a fork tells them from those
     # of OpenMP or onnxruntime. Named ones are not tried: the fork handlers of grpc can block.
     if threading.active_count() == 1 and set(names) == {linux.name_of(os.getpid())}:

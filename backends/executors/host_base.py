@@ -7,6 +7,7 @@ import threading
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.executors.child_memory import TICK_S
 from callboard.backends.executors.io_loop import IoLoop
 from callboard.backends.executors.options import KINDS
 from callboard.backends.executors.pool import ChildPool
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
 
 WHY_MAX: Final = 4_000
 _UNTOLD_MAX: Final = 200
-_TICK_S: Final = 0.25
 
 
 class _Transient(AppImportFailed):
@@ -122,7 +122,7 @@ class HostBase:
             pool.watch.tick()
             pool.children.tick()
         self._rest()
-        self.io_loop.later(self.clock.boot_s() + _TICK_S, self._tick)
+        self.io_loop.later(self.clock.boot_s() + TICK_S, self._tick)
 
     def _rest(self) -> None:
         """Release resources that are not needed now."""

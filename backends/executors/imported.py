@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 from typing import Any
 
 
@@ -13,3 +14,9 @@ def imported(name: str) -> Any:
     """
     module = sys.modules.get(name)
     return None if module is None or getattr(getattr(module, "__spec__", None), "_initializing", False) else module
+
+
+def is_importing() -> bool:
+    """Return True if the calling thread is within an import, where it holds that module's lock."""
+    locks = [reference() for reference in list(sys.modules["_frozen_importlib"]._module_locks.values())]  # noqa: SLF001 - nothing public tells the thread
+    return any(getattr(lock, "owner", None) == threading.get_ident() for lock in locks)

@@ -39,10 +39,6 @@ class ChildOwner(Protocol):
         """Handle a child that has exited with all its descendants, or that never started because of `refusal`."""
         ...
 
-    def outgrown(self, link: ChildLink) -> None:
-        """Handle a child that is over its memory limit."""
-        ...
-
 
 class ForkingHost(Protocol):
     """The host interface that a pool uses."""

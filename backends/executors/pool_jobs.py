@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 _NS: Final = 1e9
 _LIMIT: Final = itemgetter(2)
 OUTGROWN: Final = "it took more memory than"
-"""The start of the kill reason for a child over its memory limit, on systems that don't enforce it."""
+"""The start of the kill reason for a child over its memory limit."""
 _CRASH_CODES: Final = 0xC000_0000
 """The first of Windows's crash codes, which people look up in hexadecimal."""
 _INTERRUPTED: Final = error_record("Interrupted", "the node stopped before the job was done")

@@ -14,15 +14,15 @@ import socket
 import sys
 import threading
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.executors.imported import imported
+from callboard.backends.executors.imported import imported, is_importing
 from callboard.backends.system import at_fork, known
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Generator
 
     Undo = Callable[[], object]
 
@@ -34,6 +34,20 @@ _LASTING: Final = (
     "setresgid", "setgroups", "initgroups", "unshare",
 )
 """Functions of `os` whose effects may be irreversible. A process that calls one is replaced."""
+
+
+class _Patch:
+    """A replacement for a module's function. Like a built-in, it does not become a method as a class attribute."""
+
+    def __init__(self, module: Any, name: str, call: Callable[..., Any]) -> None:
+        functools.update_wrapper(self, getattr(module, name))
+        self.__module__, self._name, self._call = module.__name__, name, call
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        return self._call(*args, **kwargs)
+
+    def __reduce__(self) -> str:
+        return self._name
 
 
 class ProcessState:
@@ -62,8 +76,8 @@ class ProcessState:
         self.watch_calls(os, "chdir", _folder)
         self.watch_calls(os, "fchdir", _folder)
         self.watch_calls(os, "umask", _mask)
-        self.watch_calls(os, "putenv", _variable, by_argument=True)  # os.environ calls these two
-        self.watch_calls(os, "unsetenv", _variable, by_argument=True)
+        for name in ("putenv", "unsetenv"):  # os.environ calls these two
+            self.watch_calls(os, name, _variable, by_argument=True, unless=is_importing)  # a module is imported once
         if "setitimer" in _calls:
             self.watch_calls(signal, "alarm", lambda *_: lambda: _calls["setitimer"](_calls["ITIMER_REAL"], 0))
             self.watch_calls(signal, "setitimer", lambda which, *_: lambda: _calls["setitimer"](which, 0),
@@ -89,18 +103,20 @@ class ProcessState:
                     undo()
 
     def watch_calls(self, module: Any, name: str, before: Callable[..., Undo | None], *,
-                    by_argument: bool = False) -> None:
+                    by_argument: bool = False, unless: Callable[[], bool] = lambda: False) -> None:
         """Wrap one function. `before` captures the state and returns an undo function, or None if there is none."""
         function = getattr(module, name, None)
         if function is None:  # not on this system
             return
 
-        @functools.wraps(function)
         def recording(*args: Any, **kwargs: Any) -> Any:
-            given, undo = _by_position(function, args, kwargs) if kwargs else args, None
-            key = (threading.get_ident(), (name, given[:1]) if by_argument else name)
-            with self._lock:
-                if self._is_watching and key not in self.changes:
+            key: tuple[int, object] = (threading.get_ident(), name)
+            undo = None
+            with self._lock, suppress(TypeError, ValueError):  # the function itself refuses bad arguments
+                given = _by_position(function, args, kwargs) if kwargs else args
+                if by_argument:
+                    key = (threading.get_ident(), (name, given[:1]))
+                if self._is_watching and key not in self.changes and not unless():
                     undo = before(*given)
                     if undo is None:
                         self.lasts(f"what {module.__name__}.{name} changed")
@@ -114,7 +130,9 @@ class ProcessState:
                             self.changes[key] = functools.partial(_undo_refused, undo, type(error))
                 raise
 
-        setattr(module, name, recording)
+        setattr(module, name, _Patch(module, name, recording))
+        if function in os.supports_fd:
+            os.supports_fd.add(getattr(module, name))
 
     def settle(self) -> None:
         """Take the current state as the baseline for every job."""
@@ -277,6 +295,52 @@ _LATE: Final[dict[str, Callable[[ProcessState, Any], Undo]]] = {
 
 # Event loops that a job leaves in its thread, where the next one would find them.
 
+class _Baseline(threading.local):
+    """The loops that the app's start has left in this thread: one that counts as running, and the current one."""
+
+    running: Any = None
+    current: Any = None
+
+
+_baseline: Final = _Baseline()
+
+
+def running_loop() -> Any:
+    """Return the calling thread's running event loop, or None."""
+    events = imported("asyncio.events")
+    return None if events is None else events._get_running_loop()  # noqa: SLF001 - the public one raises
+
+
+def _set_running_loop(loop: Any) -> None:
+    sys.modules["asyncio.events"]._set_running_loop(loop)  # noqa: SLF001 - made for those who write loops
+
+
+def _policy_state() -> Any:
+    events = imported("asyncio.events")
+    return None if events is None else getattr(events._event_loop_policy, "_local", None)  # noqa: SLF001 - the public ways make a policy or a loop
+
+
+def settle_loops() -> None:
+    """Take the calling thread's loops as the baseline for its jobs."""
+    _baseline.running, _baseline.current = running_loop(), getattr(_policy_state(), "_loop", None)
+
+
+def in_loop() -> bool:
+    """Return True if this thread runs an event loop now, which may be that of other jobs, too."""
+    return running_loop() not in {None, _baseline.running}
+
+
+@contextmanager
+def loop_suspended() -> Generator[None]:
+    """Let another loop run in this thread. That of Playwright's sync API counts as running, but waits in a greenlet."""
+    loop = running_loop()
+    _set_running_loop(None)
+    try:
+        yield
+    finally:
+        _set_running_loop(loop)
+
+
 def any_left() -> bool:
     """Return True if the calling thread may have loop state to clean up. It is cheap, as it runs after each job."""
     events: Any = sys.modules.get("asyncio.events")
@@ -291,25 +355,24 @@ def any_left() -> bool:
 
 
 def forget_running() -> bool:
-    """Clear the calling thread's running loop. Return True if there was one, parts of which may remain.
+    """Clear a running loop that a job left in this thread. Return True if so, as parts of it may remain.
 
     Playwright's sync API leaves one, unless it is stopped: in a greenlet, which comes back when Python collects it.
     """
-    events = imported("asyncio.events")
-    if events is None or events._get_running_loop() is None:  # noqa: SLF001 - the public function raises if no loop runs
+    if not in_loop():
         return False
-    events._set_running_loop(None)  # noqa: SLF001 - made for those who write loops
+    _set_running_loop(None)
     return True
 
 
 def forget_closed() -> None:
-    """Reset a loop that a job closed in this thread, so that asyncio.get_event_loop() acts as in a new thread."""
-    events = imported("asyncio.events")
-    local = None if events is None else getattr(events._event_loop_policy, "_local", None)  # noqa: SLF001 - see below
+    """Reset a loop that a job closed in this thread, so that asyncio.get_event_loop() acts as at the start."""
+    local = _policy_state()
     if local is None or (local._loop is None and not getattr(local, "_set_called", False)):  # noqa: SLF001 - see below
         return
     if local._loop is None or local._loop.is_closed():  # noqa: SLF001 - no public API resets this state
-        local._loop, local._set_called = None, False  # noqa: SLF001 - as above
+        loop = None if _baseline.current is None or _baseline.current.is_closed() else _baseline.current
+        local._loop, local._set_called = loop, loop is not None  # noqa: SLF001 - as above
 
 
 def keep_policy(*_: object) -> Any:

@@ -23,7 +23,7 @@ from callboard.backends.executors.raw_output import ThreadedOutput
 from callboard.backends.executors.shared_memory import MEMORY_BYTES, Barrier, ChildFiles, SharedState, let_go
 from callboard.backends.executors.wire import INTERRUPTS, READ_BYTES, STOPS, FrameReader, FromTemplate, frame
 from callboard.backends.job_secrets import hide
-from callboard.backends.system import new_memory, resident_bytes
+from callboard.backends.system import new_memory, used_bytes
 from callboard.backends.system.common import socket_pair
 from callboard.backends.system.families import Families
 from callboard.backends.threads import started
@@ -222,7 +222,7 @@ class SpawnHost(HostBase):
         link, owner, settings = process.link, process.owner, process.settings
         if not process.imported or link is None or owner is None or settings is None or link.dead:
             return
-        process.family.limit_memory(settings.memory_max_bytes)
+        process.family.limit_memory(used_bytes(link.pid) + self.options.memory_max_bytes)
         link.begin(settings)
         owner.forked(link)
 
@@ -255,7 +255,7 @@ class SpawnHost(HostBase):
                 process.link.start.error = why
 
     def _rest(self) -> None:
-        """Kill an unused spare, imports that have timed out, and children over their memory limit."""
+        """Kill an unused spare, and imports that have timed out."""
         now_s = self.clock.boot_s()
         for process in list(self._alive):
             age_s = now_s - process.since_s
@@ -264,13 +264,6 @@ class SpawnHost(HostBase):
             elif process is self._spare and process.imported and age_s > SPARE_S:
                 self._spare = None
                 process.family.kill()
-            elif process.link is not None and process.owner is not None and _outgrown(process):
-                process.owner.outgrown(process.link)
-
-
-def _outgrown(process: SpawnedProcess) -> bool:
-    """Return True if a child is over its memory limit. Windows enforces the limit itself, but macOS does not."""
-    return process.settings is not None and resident_bytes(process.process.pid) > process.settings.memory_max_bytes
 
 
 class SpawnedProcess:

@@ -13,7 +13,7 @@ from callboard.backends.executors.shared_memory import RECEIVED
 from callboard.backends.executors.slot import Slot
 from callboard.backends.executors.statements import interrupt_statements
 from callboard.backends.executors.wire import ToChild
-from callboard.backends.system import boot_ns, limit_own_memory, waiting_for
+from callboard.backends.system import boot_ns, waiting_for
 from callboard.backends.waker import Waker
 
 if TYPE_CHECKING:
@@ -65,7 +65,6 @@ class ThreadChild(ChildBase):
 
         Threads marked to exit are reused if needed again, so slot numbers stay in the range that the node reads.
         """
-        limit_own_memory(self.settings.memory_max_bytes, slots)
         with self._lock:
             self._surplus = max(len(self._slots) - slots, 0)
             free = [number for number in range(slots) if number not in self._slots]

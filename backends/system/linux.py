@@ -36,14 +36,12 @@ _QUERY, _GLOBAL_EXPEDITED, _REGISTER_GLOBAL_EXPEDITED = 0, 2, 4
 _CLOEXEC: Final = 1
 _M_ARENA_MAX: Final = -8
 _UCRED_BYTES: Final = 12
-_STACK_BYTES: Final = 8 << 20
+_UNWIND_BYTES: Final = 8 << 20
+"""What a process over its memory limit may still allocate, so that it can report a refused allocation."""
 _STATE, _THREADS, _STARTED = 0, 17, 19
 """Field indexes in /proc/PID/stat, counted after the command name."""
 _NAMESPACES: Final = ("pid", "time")
 """The namespaces that scope pids and start times. An id is reused only after all its processes have exited."""
-
-_setrlimit: Final = resource.setrlimit
-"""The original, from before children intercept it. Our own calls must not count as a job's and retire the process."""
 
 boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, time.CLOCK_BOOTTIME)
 
@@ -93,24 +91,32 @@ def process_start(pid: int) -> int | None:
         return None
 
 
-def resident_bytes(pid: int) -> int:
-    """Return a process's resident memory, including shared pages, or 0 if it has just died."""
+def used_bytes(pid: int) -> int:
+    """Return a process's resident memory without mapped files, or 0 if it has just died."""
     try:
-        pages = int(_read(f"{pid}/statm").split()[1])
-    except (OSError, ValueError, IndexError):
+        _, resident, of_files, *_ = map(int, _read(f"{pid}/statm").split())
+    except (OSError, ValueError):
         return 0
-    return pages * os.sysconf("SC_PAGE_SIZE")
+    return (resident - of_files) * resource.getpagesize()
 
 
-def limit_own_memory(max_bytes: int, threads: int) -> None:
-    """Limit this process's memory, so that a runaway allocation raises MemoryError before the OOM killer acts.
+def block_allocations(pid: int) -> Callable[[], None] | None:
+    """Make a process's further allocations fail. Return a function that lifts that, or None if it is not permitted."""
+    try:
+        before = resource.prlimit(pid, resource.RLIMIT_DATA)
+        soft, hard = before
+        wanted = int(_read(f"{pid}/statm").split()[5]) * resource.getpagesize() + _UNWIND_BYTES
+        resource.prlimit(pid, resource.RLIMIT_DATA, (wanted if soft < 0 else min(wanted, soft), hard))
+    except (ProcessLookupError, FileNotFoundError):  # it has just ended
+        return lambda: None
+    except OSError:
+        return None
 
-    Thread stacks count against the limit, so those of `threads` threads are added.
-    """
-    stack, _ = resource.getrlimit(resource.RLIMIT_STACK)
-    wanted = max_bytes + threads * (_STACK_BYTES if stack == resource.RLIM_INFINITY else stack)
-    _, hard = resource.getrlimit(resource.RLIMIT_DATA)
-    _setrlimit(resource.RLIMIT_DATA, (wanted if hard == resource.RLIM_INFINITY else min(wanted, hard), hard))
+    def lift() -> None:
+        with suppress(OSError, ValueError):  # it has ended, or has lowered its hard limit
+            resource.prlimit(pid, resource.RLIMIT_DATA, before)
+
+    return lift
 
 
 def open_pidfd(pid: int) -> int:

@@ -68,15 +68,16 @@ def process_start(pid: int) -> int | None:
     return GONE if usage.ended else int(usage.started)
 
 
-def resident_bytes(pid: int) -> int:
+def used_bytes(pid: int) -> int:
     """Return a process's memory, including compressed pages, or 0 if it has just died."""
     usage = _usage(pid)
     return 0 if usage is None else int(usage.footprint)
 
 
-def limit_own_memory(max_bytes: int, threads: int) -> None:
-    """Do nothing, as macOS enforces no such limit. The node monitors its children instead."""
-    del max_bytes, threads
+def block_allocations(pid: int) -> Callable[[], None] | None:
+    """Return None: macOS can't make a process's allocations fail."""
+    del pid
+    return None
 
 
 def input_until_end() -> Iterator[bytes]:

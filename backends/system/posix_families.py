@@ -86,7 +86,7 @@ class Family:
             env={**environment, posix_guard.MARK: self.mark}, pass_fds=(sock.fileno(), memory), start_new_session=True)
 
     def limit_memory(self, max_bytes: int) -> None:
-        """Do nothing: a process can limit only its own memory."""
+        """Do nothing: the node polls instead."""
         del max_bytes
 
     def signal(self, number: int) -> bool:

@@ -121,7 +121,7 @@ def process_start(pid: int) -> int | None:
         return times[0].value if KERNEL.GetProcessTimes(process, *map(ctypes.byref, times)) else None
 
 
-def resident_bytes(pid: int) -> int:
+def used_bytes(pid: int) -> int:
     """Return a process's resident memory, including shared pages, or 0 if it has just died."""
     counters = _Counters(size=ctypes.sizeof(_Counters))
     with _opened(pid) as process:
@@ -130,9 +130,10 @@ def resident_bytes(pid: int) -> int:
     return int(counters.resident)
 
 
-def limit_own_memory(max_bytes: int, threads: int) -> None:
-    """Do nothing: the node sets the limit on the child's job object."""
-    del max_bytes, threads
+def block_allocations(pid: int) -> Callable[[], None] | None:
+    """Return None: the limit of the process's job object does that."""
+    del pid
+    return None
 
 
 def signal_self(number: int) -> None:

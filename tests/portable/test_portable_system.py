@@ -37,7 +37,7 @@ def test_processes_agree_on_boot_and_clock_and_see_each_other_end():
         assert boot == system.boot_id()
         assert before_ns < int(now_ns) < system.boot_ns()
         life = life_of(node)
-        assert 100 << 20 < system.resident_bytes(life.pid) < system.machine_memory()
+        assert 100 << 20 < system.used_bytes(life.pid) < system.machine_memory()
         assert Processes().sees(node)
         assert not Processes().has_ended(node)
         assert Processes().has_ended(boot_id_of("ab12", life._replace(started=life.started - 1))), "another had its pid"

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar
 
+from callboard.backends.executors import process_state
 from callboard.backends.executors.durable.call_sites import has_cleanup, job_frames
 from callboard.backends.executors.durable.step_memory import StepMemory, store_of_jobs
-from callboard.backends.executors.imported import imported
 from callboard.backends.executors.leftovers import Leftovers
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
@@ -535,5 +535,4 @@ def has_store() -> bool:
 
 def in_loop() -> bool:
     """Return True if this thread runs an event loop now, which may be that of other jobs, too."""
-    asyncio = imported("asyncio")
-    return asyncio is not None and asyncio._get_running_loop() is not None  # noqa: SLF001 - the public one raises
+    return process_state.in_loop()

@@ -158,15 +158,6 @@ def test_allocation_without_end_is_a_memory_error_of_that_job_alone(rig):
     assert not rig.recorder.of("child.died")
 
 
-@pytest.mark.linux
-def test_the_memory_limit_is_the_options(rig, kind, tmp_path):
-    rig.run("soft_limit", path=str(tmp_path / "limit"), of="RLIMIT_DATA")
-    (limit,) = pids(tmp_path / "limit")
-    stacks = limit - 512 * MIB
-    assert 0 <= stacks <= 2 * 64 * MIB
-    assert kind == "process" or stacks > 0
-
-
 @pytest.mark.parametrize("how", ["return", "raise", "exit", "print"])
 def test_a_process_that_a_job_forks_never_runs_our_loop(rig, tmp_path, how):
     path = tmp_path / "forked"

@@ -1,0 +1,140 @@
+"""What an import or a hook has set up is a process's baseline: variables, memory and event loops."""
+
+from __future__ import annotations
+
+import nativekit
+import pytest
+from executor_kit import DEADLINE_S, running
+from kit import eventually
+
+from callboard.core.execution.runs import EndKind
+
+pytestmark = pytest.mark.slow
+
+MEMORY = """
+KEPT = []
+@callboard.on_child_start
+def load(): KEPT.append(b"w" * (int(os.environ.get("MODEL_MB", 0)) << 20))
+@callboard.job
+def reserves():
+    with mmap.mmap(-1, 1 << 30, flags=mmap.MAP_PRIVATE), ThreadPoolExecutor(64) as pool:
+        list(pool.map(time.sleep, [0.6] * 64))  # longer than two polls
+        bytearray(30 << 20)
+@callboard.job
+def fills():
+    reserved = mmap.mmap(-1, 2 << 30, flags=mmap.MAP_PRIVATE)
+    while True:
+        reserved.write(bytes(1 << 20)), time.sleep(0.002)
+@callboard.job
+def starts_a_hog():
+    hog = "import time; [(bytearray(16 << 20), time.sleep(0.02)) for _ in range(200)]"
+    assert b"MemoryError" in subprocess.run([sys.executable, "-c", hog], capture_output=True).stderr
+@callboard.job
+def leaks():
+    for _ in range(200):
+        KEPT.append(bytearray(16 << 20)), time.sleep(0.02)
+@callboard.job
+def caches(): KEPT.append(b"w" * (60 << 20))
+"""
+PLAYWRIGHT = """
+from playwright.sync_api import sync_playwright
+KEPT = []
+callboard.{hook}(lambda: KEPT.append(sync_playwright().start()))
+callboard.{hook}(lambda: asyncio.sleep(0))
+@callboard.job
+def use(): KEPT[0].request.new_context().dispose()
+@callboard.job
+async def awaits(): await asyncio.sleep(0.01)
+"""
+
+
+def app_with(folder, text):
+    (folder / "app.py").write_text("import asyncio, mmap, os, subprocess, sys, time, callboard\n"
+                                   f"from concurrent.futures import ThreadPoolExecutor\n{text}")
+    return (str(folder / "app.py"),)
+
+
+def complete_in_one_process(rig, *names):
+    for name in names:
+        end = rig.end(rig.start(name), 120)
+        assert end.kind == EndKind.COMPLETED, (name, end.error)
+    assert len(rig.recorder.of("child.started")) == 1
+    assert not rig.recorder.of("job.left_behind")
+
+
+@pytest.mark.parametrize("kind", [pytest.param("process", marks=pytest.mark.smoke), "thread", "asyncio"])
+def test_variables_of_a_late_import_stay_and_those_of_the_job_do_not(tmp_path, kind):
+    (tmp_path / "billing.py").write_text("import os\nos.environ['MODE'] = 'live'\nos.environ['TENANT'] += ''\n")
+    app = app_with(tmp_path, """
+@callboard.job
+def charge():
+    assert "TENANT" not in os.environ
+    os.environ["TENANT"] = "acme"
+    import billing
+    assert os.environ["MODE"] == "live"
+    os.environ["MODE"] = "the job's own"
+""")
+    with running(kind, 1, app=app) as rig:
+        complete_in_one_process(rig, "charge", "charge", "charge")
+
+
+def test_neither_a_hooks_memory_nor_reserved_addresses_count(tmp_path):
+    with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100,
+                 variables={"MODEL_MB": "150"}) as rig:
+        complete_in_one_process(rig, "reserves")
+        assert not rig.recorder.of("child.memory_limit")
+
+
+def test_a_job_that_fills_what_it_has_reserved_is_killed(tmp_path):
+    with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100) as rig:
+        assert "it took more memory than 100 MiB" in rig.run("fills").error.message
+
+
+@pytest.mark.linux
+def test_a_jobs_program_has_the_limit_too(tmp_path):
+    with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100) as rig:
+        complete_in_one_process(rig, "starts_a_hog")
+
+
+@pytest.mark.linux
+def test_a_process_that_stays_over_its_limit_is_replaced(tmp_path):
+    with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100) as rig:
+        assert rig.run("leaks").error.kind == "MemoryError"
+        assert rig.recorder.of("child.memory_limit")[0].fields["child_memory_max_mb"] == 100
+        rig.recorder.wait(lambda recorder: recorder.of("child.recycled"), "its replacement")
+
+
+def test_a_cache_that_costs_each_process_its_life_is_warned_of(tmp_path):
+    with running("process", 1, app=app_with(tmp_path, MEMORY), recycle_rss_mb=40) as rig:
+        rig.run("caches")
+        rig.recorder.wait(lambda recorder: recorder.of("child.recycled_early"), "the warning")
+        assert "on_child_start" in rig.recorder.of("child.recycled_early")[0].fields["remedy"]
+
+
+def test_a_hooks_current_loop_outlasts_asyncio_run(tmp_path):
+    app = app_with(tmp_path, """
+@callboard.on_child_start
+def start():
+    global LOOP
+    asyncio.set_event_loop(LOOP := asyncio.new_event_loop())
+@callboard.job
+def runs():
+    assert asyncio.get_event_loop() is LOOP
+    asyncio.run(asyncio.sleep(0))
+""")
+    with running("process", 1, app=app) as rig:
+        complete_in_one_process(rig, "runs", "runs")
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("hook", ["on_child_start", "on_node_start"])
+def test_a_hooks_playwright_serves_all_jobs_also_beside_async_ones(tmp_path, hook):
+    app = app_with(tmp_path, PLAYWRIGHT.format(hook=hook))
+    with running("process", 1, app=app, variables=nativekit.variables()) as rig:
+        complete_in_one_process(rig, "use", "awaits", "use", "awaits")
+
+
+def test_the_asyncio_executor_refuses_a_second_running_loop(tmp_path):
+    app = app_with(tmp_path, "callboard.on_child_start(lambda: asyncio._set_running_loop(asyncio.new_event_loop()))")
+    with running("asyncio", 1, app=app) as rig:
+        eventually(lambda: "use its async API" in rig.pool.readiness().error, DEADLINE_S, "the reason")
