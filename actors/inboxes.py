@@ -20,8 +20,8 @@ from callboard.core.durable.inbox import (
 )
 from callboard.core.errors import CodecError, QueueFull
 from callboard.core.execution.run_entries import TOPIC
-from callboard.core.kv.kinds import INBOX
-from callboard.core.kv.values import Change, Cursor, InList, Scan
+from callboard.core.kv.kinds import INBOX, MAIL
+from callboard.core.kv.values import Change, Cursor, Expect, InList, Scan
 from callboard.core.lifecycle import FINISHED, LIVE
 from callboard.core.storage import tags
 from callboard.core.storage.change_feed import LIMITED
@@ -80,10 +80,10 @@ def _decide(store: JobStore, boxes: Sequence[str], errors: dict[str, str]) -> di
         except CodecError as error:
             errors[reader] = error.message
         else:
-            changes[reader] = inbox.start_reader(job, oldest[0].id if oldest else "", states.get(reader))
-            if not oldest:  # no post may come for years, and it must not keep an old payload key in use
-                changes[reader] = changes[reader]._replace(writes=[*changes[reader].writes, put_job(inbox.box, job)],
-                                                           expects=inbox.unchanged(*inbox.versions))
+            start = inbox.start_reader(job, oldest[0].id if oldest else "", states.get(reader))
+            # Written with each reader, so that it keeps no old payload key in use. A post may have named another job.
+            changes[reader] = start._replace(writes=[*start.writes, put_job(inbox.box, job)],
+                                             expects=[*start.expects, Expect(MAIL, inbox.box, stored[0].version)])
     tags.index(store, [job for change in changes.values() for job in change.jobs])
     return changes
 

@@ -38,6 +38,9 @@ _CAUTIONS: Final = {
     "fork": "A fork has a new id: events must go to that id, and idempotency keys made of the job's id change.",
     "rerun": "The id stays: a service that has seen it as an idempotency key may return its first answer.",
     "cancel": "Waiting jobs end at once, running ones are stopped, and compensations run."}
+_FAILED_CHILDREN: Final = {
+    "fork": "The old child stays in the failed list: forget it, or a retry of all failed jobs does its work twice.",
+    "rerun": "The old child is deleted from the failed list, so that no retry does its work twice."}
 _OTHER_STATE: Final = {"fork": "not ended (use rerun)", "rerun": "completed or cancelled (use fork)",
                        "cancel": "already ended"}
 _REPEATED: Final = "already forked or rerun"
@@ -55,6 +58,7 @@ class BulkReport:
         steps: The names of the steps, waits and children that run again, each with its number of jobs.
         kept: The same for those that keep their outcomes.
         warnings: The guarantees that forks lose, each with its number of jobs.
+        failed_children: The ids of the failed jobs whose work new children do. A rerun deletes them; a fork does not.
     """
 
     done: dict[str, str] = field(default_factory=dict[str, str])
@@ -63,12 +67,16 @@ class BulkReport:
     steps: Counter[str] = field(default_factory=Counter[str])
     kept: Counter[str] = field(default_factory=Counter[str])
     warnings: Counter[str] = field(default_factory=Counter[str])
+    failed_children: list[str] = field(default_factory=list[str])
 
 
 def cautions(action: BulkAction, preview: BulkReport) -> list[str]:
     """Return the sentences to read before an action is confirmed."""
-    return [*["What these steps did the first time is not undone."] * bool(preview.steps), _CAUTIONS[action],
-            *(f"Warning: {warning}." for warning in preview.warnings)]
+    lines = ["What these steps did the first time is not undone."] if preview.steps else []
+    if preview.failed_children:
+        lines += [("A failed child starts again from its first step, and repeats those that it had finished. A retry "
+                   "of its parent would continue it."), _FAILED_CHILDREN[action]]
+    return [*lines, _CAUTIONS[action], *(f"Warning: {warning}." for warning in preview.warnings)]
 
 
 def new_fork_id(job_id: str, seed: str = "") -> str:
@@ -92,6 +100,7 @@ def restart_job(store: JobStore, action: Action, job_id: str, step: str | None, 
 def _add(report: BulkReport, planned: Restart, new_id: str) -> None:
     report.done[planned.stored.job.id] = new_id
     report.steps.update(planned.rewound.again)
+    report.failed_children += planned.failed_children
     report.kept.update(planned.rewound.kept)
     report.warnings.update(warning.message for warning in planned.warnings)
 

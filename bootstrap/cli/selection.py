@@ -98,7 +98,7 @@ def run_on_all(action: BulkAction, conditions: Mapping[str, Any], flags: Mapping
 def plan_dict(report: BulkReport, *, dry_run: bool) -> dict[str, Any]:
     """Return what a report says about steps, for JSON."""
     return {"steps": dict(report.steps), "kept": dict(report.kept), "warnings": list(report.warnings),
-            "dry_run": dry_run}
+            "failed_children": report.failed_children, "dry_run": dry_run}
 
 
 def confirm(action: BulkAction, preview: BulkReport, *, dry_run: bool, yes: bool, as_json: bool) -> bool:

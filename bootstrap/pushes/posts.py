@@ -153,13 +153,12 @@ class _Post:
                  message_id: str) -> Change:
         """Return the change that stores the next reader, and pushes it unless the last one is live."""
         box, put = inbox.box, put_job(inbox.box, job)
-        change = Change([] if stored and stored[0].data == put.data else [put])
         if state in LIVE:
-            return change
+            return Change([] if stored and stored[0].data == put.data else [put])
         oldest = self._store.read_entries([ask_messages(box, 1)]).entries[0] if inbox.head else ()
         reader = replace(job, id=inboxes.reader_id(box, self._nonce))
         tags.index(self._store, [reader])
-        return _joined(change, inbox.start_reader(reader, oldest[0].id if oldest else message_id, state))
+        return _joined(Change([put]), inbox.start_reader(reader, oldest[0].id if oldest else message_id, state))
 
     def _check_room(self, inbox: Inbox, reader: str) -> None:
         """Raise QueueFull, or else renew the inbox's floor if that is too old to show that there is room."""

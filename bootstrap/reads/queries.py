@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.durable.published import read_value, value_name
+from callboard.core.durable.inbox import Inbox, ask_messages, box_of
+from callboard.core.durable.published import last_publisher, read_value, value_name
 from callboard.core.errors import NotFound, StoreUnavailable
+from callboard.core.kv.kinds import INBOX
+from callboard.core.kv.values import InList
 from callboard.core.lifecycle import LIVE
+from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.records import JobState
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.reads.results import returned_by
@@ -15,6 +19,9 @@ from callboard.reads.results import returned_by
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
+
+_FIRST_POLL_S: Final = 0.02
+_POLL_GROWTH: Final = 1.25
 
 
 class Query:
@@ -25,15 +32,16 @@ class Query:
         self._store, self._job_id, self._name = store, job_id, value_name(name)
         self.goal = f"published {name!r}"
         self.value: Any = None
+        self.poll_s: float | None = None
 
     def peek(self) -> bool:
         """Read the value once. A wait also needs a subscription and the job's record, and retries in an outage."""
         with suppress(StoreUnavailable):
-            return self._read()
+            return self._read(self._job_id)
         return False
 
-    def _read(self) -> bool:
-        found = read_value(self._store, self._job_id, self._name)
+    def _read(self, job_id: str) -> bool:
+        found = read_value(self._store, job_id, self._name)
         self.value = found.get(self._name)
         return bool(found)
 
@@ -42,9 +50,40 @@ class Query:
         if record.name == FLOW_NAME:
             raise NotFound(f"{record.id} is a workflow, which publishes nothing: query its job {record.id}~STEP",
                            record.id)
-        if (is_found := self._read()) or record.state in LIVE:
+        if (is_found := self._read(record.id)) or record.state in LIVE:
             return is_found
+        if (box := box_of(record.id, serial_key(record.gate))) != record.id:
+            may_come = self._may_come_later(box, record)  # first: a reader stores its values before it ends or sleeps
+            if (is_found := self._read_later(box, record)) or may_come:
+                self.poll_s = self.poll_s * _POLL_GROWTH if self.poll_s else _FIRST_POLL_S
+                return is_found
         if record.state is not JobState.COMPLETED:
             returned_by(self._store, record)
         raise NotFound(f"job {record.id} ({record.name}) has completed, and has not {self.goal}: `callboard job "
                        f"{record.id}` shows its values", record.id)
+
+    def _read_later(self, box: str, ended: JobRecord) -> bool:
+        """Read the value from a later reader, which may have taken the message that was posted to this one."""
+        publisher = last_publisher(self._store, box, self._name)
+        later = None if publisher is None else self._store.job(publisher)
+        return later is not None and _succeeds(later, ended) and self._read(later.id)
+
+    def _may_come_later(self, box: str, ended: JobRecord) -> bool:
+        """Return True if a later reader is live or will start."""
+        messages, entries = self._store.read_entries([ask_messages(box, 1), InList(INBOX, box)]).entries
+        inbox = Inbox(box, entries)
+        if inbox.head is None or tenant_and_keys(inbox.head.key_spec)[0] != tenant_and_keys(ended.gate)[0]:
+            return False
+        if messages:
+            return True
+        if ended.state is not JobState.COMPLETED and inbox.waiter is not None:
+            return False  # all other messages are handled, so the sender's is among those that the failed one keeps
+        state = self._store.job_states([inbox.head.reader]).get(inbox.head.reader)
+        return state in LIVE or inbox.continues(state)
+
+
+def _succeeds(later: JobRecord, ended: JobRecord) -> bool:
+    """Return True for a later reader of the same function and tenant, which are what a token is limited to."""
+    return ((later.pushed_ms, later.token or (0, 0)) > (ended.pushed_ms, ended.token or (0, 0))
+            and later.name.partition("@")[0] == ended.name.partition("@")[0]
+            and tenant_and_keys(later.gate)[0] == tenant_and_keys(ended.gate)[0])

@@ -44,9 +44,15 @@ T = TypeVar("T")
 
 
 class AwaitedStep(Protocol):
-    """A step or a published value that is waited for in place of its job's end. `goal` says what the job has done."""
+    """A step or a published value that is waited for in place of its job's end.
+
+    Attributes:
+        goal: What the job has done then.
+        poll_s: A shorter pause before the next poll, if no notification will come.
+    """
 
     goal: str
+    poll_s: float | None
     value: Any
 
     def peek(self) -> bool:
@@ -133,7 +139,8 @@ def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,
             left_s = min(deadline_s, until_s) - time.monotonic()
             if left_s <= 0:
                 raise too_late(store, record, timeout, step)
-            if notified.wait(min(POLL_S, left_s)) and step is not None and step.peek():
+            pause_s = min(POLL_S, left_s, (step and step.poll_s) or left_s)
+            if notified.wait(pause_s) and step is not None and step.peek():
                 return record
             notified.clear()
     finally:
@@ -280,6 +287,8 @@ def too_late(store: JobStore, record: JobRecord, timeout: object, step: AwaitedS
         hours = openings(store, [record.queue]).get(record.queue)
         if hours is not None and hours.closed and record.state is not JobState.RUNNING:
             state += f", and queue {record.queue} is {hours.describe(record.queue)}"
+    if record.state not in LIVE:
+        state += ", and no later reader of its inbox has so far"
     what = "ended" if step is None else step.goal
     return ResultTimeout(f"job {record.id} ({record.name}) has not {what} within {timeout} s: it is "
                          f"{state}; `callboard why {record.id}` says what it waits for (with the "

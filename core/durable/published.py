@@ -1,6 +1,7 @@
 """The values that a job has published: a `data` entry for each name, in the job's list and the newest first.
 
 The job's history has a digest of each, so a run writes only what has changed, and a rerun knows what to delete.
+For each name, the readers of a key's inbox share one more entry. It is in the list of the last one that published it.
 """
 
 from __future__ import annotations
@@ -46,6 +47,17 @@ def _entry_id(job_id: str, entry: str) -> str:
 def put_value(job_id: str, name: str, data: bytes, now_ms: int) -> Put:
     """Return the write of an encoded value."""
     return Put(DATA, _entry_id(job_id, history_entry(name)), encode([name, data], flat=True), job_id, _LAST - now_ms)
+
+
+def put_publisher(box: str, name: str, reader: str) -> Put:
+    """Return the write that makes a reader the last one of its key to have published a name."""
+    return Put(DATA, _entry_id(box, history_entry(name)), b"", reader, _FIRST - 1)
+
+
+def last_publisher(store: KvStore, box: str, name: str) -> str | None:
+    """Return the id of that reader, unless it is gone."""
+    (entries,) = store.read_entries([ByIds(DATA, [_entry_id(box, history_entry(name))])]).entries
+    return entries[0].line if entries else None
 
 
 def drop_values(job_id: str, history: Iterable[str]) -> list[Drop]:

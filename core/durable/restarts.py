@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from callboard.core.body import as_fork, is_fork, read_body
 from callboard.core.durable import approvals, streams
-from callboard.core.durable.children import parent_of
+from callboard.core.durable.children import children_among, only_job_of, parent_of
 from callboard.core.durable.events import answer_in, awaits_id, event_id, put_answer
 from callboard.core.durable.published import drop_values
 from callboard.core.durable.rewind import named, open_children, rewind
 from callboard.core.errors import Conflict, NotFound, QueueError, Unavailable
 from callboard.core.execution import large_results, memory
 from callboard.core.execution.job_warnings import WARNING, JobWarning, put_warned
-from callboard.core.execution.memory import numbers_of, whole, with_entries
+from callboard.core.execution.memory import begun_of, numbers_of, whole, with_entries
 from callboard.core.execution.result import reference_in
 from callboard.core.execution.run_entries import (
     SAGA_CHECK_MS,
@@ -44,6 +44,7 @@ from callboard.core.storage.batches import unpack_options
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 from callboard.core.storage.job_states import in_parts, states_of
 from callboard.core.storage.wait_lists import ADMIT_LATER, is_unfinished_fork
+from callboard.core.workflows.progress import plan_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -154,11 +155,16 @@ def _changed(job_id: str) -> Conflict:
 
 
 class Restart(NamedTuple):
-    """A fork or rerun that has passed its checks."""
+    """A fork or rerun that has passed its checks.
+
+    Attributes:
+        failed_children: The failed jobs whose work new children do. A retry of them would do it twice.
+    """
 
     stored: StoredJob
     rewound: Rewound
     warnings: Sequence[JobWarning]
+    failed_children: Sequence[str]
 
 
 def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -> Restart:
@@ -172,6 +178,9 @@ def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -
     if not history and is_fork(job.body):
         raise _refused(action, job.id, "it is a fork whose steps were never copied, so all of them would run again: "
                                        "fork the original job")
+    if step is not None and memory.CARRIED + step in history:
+        raise _refused(action, job.id, f"{step!r} keeps its messages from before a fork or rerun, and so has no place "
+                                       "among the steps: name the step after it")
     children = open_children(history)
     states = states_of(stored.store, list(children.values()))
     lost = [name for name, child in children.items() if states.get(child) is not JobState.COMPLETED]
@@ -183,14 +192,34 @@ def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -
     if named(history, ADDED) != named(rewound.history, ADDED):
         raise _refused(action, job.id, "it has added jobs to its workflow since that step: rerun what it has added")
     rewound.history[_RESTARTED + digest_of(step, label)] = b"+"
-    nested = dict.fromkeys(key.partition(" ")[2] for key in named(rewound.history, memory.REGISTERED))
-    taken = [JobWarning("messages_not_kept", name, (
-        f"{name!r} and later takes wait for new messages: those that they had taken are not posted again"))
-        for name in rewound.again if memory.TAKE + name in history and history.get(name)
-        and not history.get(memory.MISSED + name)]
-    return Restart(stored, rewound, taken[:1] + [JobWarning("compensation_not_copied", name, (
-        f"the compensation {name!r} was registered within a step, and the fork has it only if that step runs again: "
-        "should the fork fail, undo that work yourself")) for name in nested if action == "fork"])
+    replaced = [begun_of(data).child for name, data in named(history, memory.CHILD).items() if name in rewound.again]
+    return Restart(stored, rewound, _warnings(action, rewound), _failed_below(stored.store, replaced))
+
+
+def _warnings(action: Action, rewound: Rewound) -> list[JobWarning]:
+    warnings = [JobWarning("messages_reordered", name, (
+        f"{name!r} was cancelled and waits again, so it may get a newer message before those that later takes keep"))
+        for name in rewound.overtaking[:1]]
+    if action == "fork":
+        nested = dict.fromkeys(key.partition(" ")[2] for key in named(rewound.history, memory.REGISTERED))
+        warnings += [JobWarning("compensation_not_copied", name, (
+            f"the compensation {name!r} was registered within a step, and the fork has it only if that step runs "
+            "again: should the fork fail, undo that work yourself")) for name in nested]
+    return warnings
+
+
+def _failed_below(store: JobStore, children: Sequence[str]) -> list[str]:
+    """Return the failed ones among these children, their jobs and their descendants."""
+    failed: list[str] = []
+    while children:
+        ids = {*children, *map(only_job_of, children)}  # the plan of an old child may be gone
+        ids.update(step.job_id(row.flow, index) for part in in_parts(children) for row in store.flows(part)
+                   for step in plan_of(row).steps for index in range(len(step.jobs)))
+        states = states_of(store, sorted(ids))
+        failed += [job_id for job_id, state in states.items() if state is JobState.FAILED]
+        ended = [job_id for job_id, state in states.items() if state in FINISHED]
+        children = [link.child for part in in_parts(ended) for link in children_among(store, part)]
+    return failed
 
 
 def _refusal_by_entries(stored: StoredJob) -> str:
@@ -227,6 +256,7 @@ def rerun(restart: Restart) -> None:
     change = wake._replace(
         writes=[*pages, *drops, *rollback.writes, put_saga(job_id, SAGA_CHECK_MS),
                 *[put_warned(job_id)] * bool(restart.warnings)], notify=rollback.notify,
+        moves=[*wake.moves, *(Move(child, Event.FORGET, needed=True) for child in restart.failed_children)],
         expects=[*wake.expects, *rollback.expects, stored.page, Expect(DATA, undone_id(job_id), ABSENT)], owner=job_id)
     if not stored.store.apply_changes([change], durable=True).done[0]:
         raise _changed(job_id)

@@ -31,15 +31,19 @@ class Rewound(NamedTuple):
         history: The entries that remain.
         kept: The names of the steps, waits and children that keep their outcomes, in order.
         again: The names of those that start again.
+        overtaking: The takes that start again, though a later one keeps its messages.
     """
 
     history: dict[str, bytes]
     kept: tuple[str, ...]
     again: tuple[str, ...]
+    overtaking: tuple[str, ...]
 
 
 def rewind(job_id: str, history: Mapping[str, bytes], step: str | None, lost: Collection[str] = ()) -> Rewound:
     """Cut a history before a step, or after its end. The children in `lost` start again in any case.
+
+    Takes keep their messages, which are input like the job's arguments: nobody would post them again.
 
     Raises:
         NotFound: The job has not reached the step.
@@ -52,9 +56,11 @@ def rewind(job_id: str, history: Mapping[str, bytes], step: str | None, lost: Co
     kept = {entry: data for entry, data in calls.history.items() if cut.keeps(entry)}
     if orders := [numbers_of(data)[1] for entry, data in kept.items() if entry.startswith(memory.ORDER)]:
         kept[memory.CALLS] = pack_numbers(max(orders))
+    kept |= {memory.CARRIED + name: b"+" for name in cut.carried}
     names = [name for name in sorted(calls.first, key=calls.first.__getitem__) if memory.UNDO + name not in history]
     return Rewound(kept, tuple(name for name in names if name in cut.kept),
-                   tuple(name for name in names if name in cut.again))
+                   tuple(name for name in names if name in cut.again),
+                   tuple(name for name in calls.takes if name in cut.again))
 
 
 def named(history: Mapping[str, bytes], prefix: str) -> dict[str, bytes]:
@@ -86,6 +92,7 @@ class _Calls:
         ended: The calls with a result or a caught error.
         unfinished: The steps that have only failed attempts.
         races: The `wait_first` of each of its children, and of the event that won it.
+        takes: The takes up to the last one that got a message.
     """
 
     def __init__(self, history: Mapping[str, bytes]) -> None:
@@ -98,6 +105,9 @@ class _Calls:
         self.last = attempts | starts | dict(ends)
         self.ended = {name for name, _ in ends}
         self.unfinished = attempts.keys() - starts.keys() - self.ended
+        self.takes = list(named(history, memory.TAKE))
+        while self.takes and (self.takes[-1] not in history or memory.MISSED + self.takes[-1] in history):
+            self.takes.pop()
         self.races: dict[str, str] = {}
         children, events = named(history, memory.CHILD), named(history, memory.EVENT)
         for race, begun in named(history, memory.FIRST).items():
@@ -122,6 +132,8 @@ class _Cut:
         done_at = None if step is None or memory.CALLS not in history else history.get(memory.DONE_AT + step)
         self._done_ms = None if done_at is None else begun_of(done_at).since_ms
         self.again = {name for name in calls.first if name in lost or self._is_later(calls.races.get(name, name))}
+        self.carried = [name for name in calls.takes if name in self.again and name in history]
+        self.again.difference_update(self.carried)
         self.kept = calls.first.keys() - self.again - calls.unfinished
         self._repeats_race = any(memory.FIRST + name in history for name in self.again)
 

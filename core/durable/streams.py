@@ -40,6 +40,8 @@ _POSITION: Final = 1 << 40
 _ID: Final = re.compile(r"([0-9]{1,9})-([0-9]{1,9})-([0-9a-f]{8})")
 REORDERED: Final = ("job.emit outside steps gave other values than in an earlier run, so readers now have them behind "
                     "the pieces of later steps: emit them in a step, as in job.step(name, job.emit, value)")
+NOT_REPLAYED: Final = ("job.emit was called outside the step {!r} while that ran, and a replay has not repeated those "
+                       "pieces, so readers have lost them: emit within the step, or in a task that the step starts")
 REWRITE_MAX_BYTES: Final = 256 << 10
 """The most that is written again to remove pieces. It is one chunk, so that no crash loses a part."""
 

@@ -59,6 +59,10 @@ REPLY: Final = f"{OURS}reply "
 """The prefix, before the name of an event that won a `wait_first`, of its `Reply`."""
 PUBLISHED: Final = f"{OURS}published "
 """The prefix, before a digest of its name, of the digest of a published value."""
+EMITTED: Final = f"{OURS}emitted "
+"""The prefix, before a step's name, of the count and checksum of the pieces outside steps, if some came as it ran."""
+CARRIED: Final = f"{OURS}carried "
+"""The prefix, before a take's name, of the record that a fork or rerun has kept it, out of its place in the history."""
 ASKING: Final = f"{OURS}approvals"
 """A copy of the job's entry in the list of approvals."""
 DELIVERED: Final = f"{OURS}delivered"
@@ -182,6 +186,12 @@ def read_pages(page_of: Callable[[int], bytes | None]) -> list[dict[str, bytes]]
 def whole(pages: Sequence[Mapping[str, bytes]]) -> dict[str, bytes]:
     """Merge pages. Later entries override earlier ones."""
     return {name: data for page in pages for name, data in page.items()}
+
+
+def last_calls(history: Mapping[str, bytes]) -> list[str]:
+    """Return the names of the last stored result and the last wait. A replay is over once it has reached both."""
+    result = next((name for name in reversed(list(history)) if not name.startswith(OURS)), "")
+    return [name for name in (result, history.get(LAST_WAIT, b"").decode(errors="replace")) if name]
 
 
 def has_only_slept(names: Sequence[str], since: str) -> bool:

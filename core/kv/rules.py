@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 MOVES: Final = frozenset({
     Event.BEGIN, Event.ADMIT, Event.REQUEUE, Event.CONCLUDE, Event.GIVE_UP, Event.REOPEN, Event.OPERATOR_RETRY,
-    Event.CANCEL, Event.WAKE, Event.RERUN, Event.RESUME, Event.PURGE, Event.REWIND,
+    Event.CANCEL, Event.WAKE, Event.RERUN, Event.RESUME, Event.PURGE, Event.REWIND, Event.FORGET,
 })
 """The lifecycle events that a change may apply. None of them needs a token."""
 _OF_ADMISSION: Final = frozenset({Event.ADMIT, Event.REQUEUE})

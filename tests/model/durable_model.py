@@ -59,6 +59,7 @@ class Run:
     received: set = field(default_factory=set)
     caught: dict = field(default_factory=dict)  # errors that are not stored yet
     published: list | None = None  # likewise
+    has_returned: bool = False
     emitted: int = 0
     cleanups: int = 0
     stop: str = ""
@@ -79,7 +80,7 @@ class Record:
         self.results, self.errors, self.step_attempts, self.waits, self.sent = {}, {}, Counter(), [], set()
         self.children, self.compensations, self.mailbox, self.stream, self.warnings = {}, {}, {}, [], set()
         self.before, self.earlier_compensations = {}, set()  # `before`: the names stored before each step
-        self.inbox, self.takes = [], set()  # `takes`: those that got messages
+        self.inbox, self.takes = [], []
         self.has_saved = self.undone = self.retried = self.is_first = False
         self.published, self.is_replaced = None, False
         self.ending = [label, label + STOPPED]  # the jobs that its ending has waited for or run
@@ -244,6 +245,7 @@ class Model:
     def restart(self, action, job):
         step = list(job.before)[len(self.effects[job.label]) % len(job.before)]
         kept, was_live = job.before[step], job.state == "live"
+        kept = kept | {name for at, name in enumerate(job.takes) if any(map(job.results.get, job.takes[at:]))}  # I2
         self.restarted = step, kept
         if job.undone or job.has_saved or (action == "rerun" and job.state not in ("live", "failed")):  # F4
             self.operations.append(f"{action} refused")
@@ -262,8 +264,6 @@ class Model:
 
     def rewind(self, job, kept):  # F1
         job.published = None  # P3
-        if job.takes - kept:
-            job.warnings.add("messages_not_kept")
         job.mailbox = {name: event for name, event in job.mailbox.items() if name in kept or not (
             name in job.waits or (event.taker not in (None, job) and job.children.keys() - kept))}
         job.results = {name: value for name, value in job.results.items() if name in kept}
@@ -302,6 +302,8 @@ class Model:
             self.credit_progress(job)
             is_stop = isinstance(error, Stop) or error.kind == "TimeLimitExceeded"
             self.forget(job, error)
+            if not (run.refused or run.has_returned):  # P2
+                job.published = run.published or job.published
             self.point(job, "raised", str(self.effects[job.label].count("hook rolls back") + 1), ["crash"])
             self.effect(job, "hook rolls back")
             if run.refused or (not is_stop and error.permanent):
@@ -342,6 +344,7 @@ class Model:
             self.begin_wait(job, "finish")
             if job.role == "slow":
                 raise Abort("parked")
+        run.has_returned = True
         if run.refused or (run.unawaited and not run.stop):  # W2
             self.refuse(job)
         if run.stop and run.is_durable:  # S1
@@ -636,7 +639,7 @@ class Model:
                 self.wake(job)
                 job.inbox += batch
             job.results[name], job.inbox = job.inbox[:statement.count], job.inbox[statement.count:]
-            job.takes.update([name] * bool(job.results[name]))
+            job.takes.append(name)
         return job.results[name]
 
     # Children

@@ -264,7 +264,7 @@ class World:
             warnings |= job.warnings & {"step_options_ignored", "arguments_changed"}
         pairs = [(f"warnings of {job.label}", job.warnings, warnings)]
         if self.program.publishes:
-            pairs.append((f"value of {job.label}", job.published, self.value(view.id)))
+            pairs.append((f"value of {job.label}", *map(with_stops_alike, (job.published, self.value(view.id)))))
         if status == "cancelled":
             pairs.append((f"{job.label} was replaced", job.is_replaced, view.error_kind == "Replaced"))
         if status == "completed":
@@ -282,3 +282,9 @@ class World:
         for piece in self.queue.stream(job_id, timeout=0):
             pieces = [one for one in pieces if one.step != piece.step] if piece.rollback else [*pieces, piece]
         return [piece.value for piece in pieces]
+
+
+def with_stops_alike(published):
+    """The class of a caught stop depends on the executor."""
+    return published and ["stop" if one in ("CancelledError", "Snooze", "TimeLimitExceeded") else one
+                          for one in published]

@@ -66,6 +66,7 @@ class JobSteps(RunState):
         self._flow: FlowOfRun | None = None
         self.entity: EntityState | None = None
         self._inbox: RunInbox | None = None
+        self._has_returned = False
 
     @contextmanager
     def _calling(self, name: str, threads: int = 0) -> Generator[Call]:
@@ -290,6 +291,8 @@ class JobSteps(RunState):
         """Return True if it must be written at once: a hook emits after the job's function has ended."""
         step = self.running_step()
         stream.emit(None if step is None else step.name, value)
+        if step is None:
+            stream.emitted_beside([attempt.name for attempt in list(self.attempts)])
         return hasattr(self.context.report, "has_ended")
 
     def publish(self, name: str, value: object) -> None:
@@ -303,7 +306,7 @@ class JobSteps(RunState):
             if self.values is None:
                 from callboard.backends.executors.durable.value_buffer import ValueBuffer  # noqa: PLC0415 - see the class
 
-                self.values = ValueBuffer(self.memory)
+                self.values = ValueBuffer(self.memory, self.context.serial, self.has_reached)
         self.values.publish(name, value)
 
     def load_state(self, loaded: Loaded | None = None) -> EntityState:
@@ -403,14 +406,16 @@ class JobSteps(RunState):
 
     def returned(self) -> None:
         """Check that a function which has returned may complete, and store its stream before the hooks go on."""
+        self._has_returned = True
         self.check()
         stops.wait_for_stopped(self)
         if self.stream is not None and self._process == os.getpid():
-            self.stream.roll_back_unfinished()
+            self.stream.returned(self.add_warning)
             self.with_retries(self.stream.flush)
 
     async def areturned(self) -> None:
         """Do as `returned` for an async job, and end what it has left pending."""
+        self._has_returned = True
         if self._unawaited.has_waits:
             self.check()
         if (self._schedulers or self._unawaited) and self.ending() is None and self.execution.stopped is None:
@@ -420,7 +425,7 @@ class JobSteps(RunState):
             await self._scheduler().close(finish_steps=False)
             await stops.await_stopped(self)
         if self.stream is not None and self._process == os.getpid():
-            self.stream.roll_back_unfinished()
+            self.stream.returned(self.add_warning)
             if self.stream.is_dirty:
                 await self.with_retries_async(self.stream.flush)
 
@@ -514,6 +519,8 @@ class JobSteps(RunState):
         if only_sleeps(error):
             return
         self.end_attempt(error)
+        if self.values is not None:  # after a return they report a success, which a hook has prevented
+            self.values.has_failed = self.ending() is None and not self._has_returned
         if isinstance(self.execution.stopped or error, TimeLimitExceeded):
             self._credit_progress()
             for attempt in list(self.attempts):  # in other threads and tasks
@@ -539,9 +546,13 @@ class JobSteps(RunState):
 
     @property
     def _is_dirty(self) -> bool:
+        if self.values is not None and self.values.has_failed:
+            return True
         return self.memory.is_dirty or any(one is not None and one.is_dirty for one in (self.stream, self.entity))
 
     def _write_all(self) -> None:
+        if self.values is not None and self.values.has_failed:
+            self.values.commit_after_error()
         self.memory.write()
         if self.stream is not None:
             self.stream.flush()

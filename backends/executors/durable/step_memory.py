@@ -16,6 +16,7 @@ from callboard.core.execution.memory import (
     DONE_AT,
     PUBLISHED,
     Begun,
+    last_calls,
     numbers_of,
     reads_small_pages,
     whole,
@@ -129,6 +130,7 @@ class StepMemory:
         refusal: The reason why the job must not continue, or an empty string.
         stream_head: The head entry of the job's stream, if it has one.
         first_events: The oldest events of its own mailbox, which save a woken job a read.
+        last_calls: The calls with which this run's replay ends.
         stream: The writer of the job's stream, once it has one.
         add_more: Adds the published values for which the last write had no room, and returns whether there were any.
     """
@@ -154,6 +156,7 @@ class StepMemory:
         self.refusal = ""
         self.stream_head: Sequence[KvEntry] = ()
         self.first_events: Sequence[KvEntry] = ()
+        self.last_calls: Sequence[str] = ()
         self.stream: Stream | None = None
         self.add_more: Callable[[], bool] | None = None
         self._stores: dict[int, JobStore] = {}  # by process: to look the store up costs a quarter of a step
@@ -171,6 +174,7 @@ class StepMemory:
                 self.stream_head = [entry for entry in data if entry.id == stream_id(job_id)]
                 self._take_pages(pages)
                 self._kept = whole(self._pages)
+                self.last_calls = last_calls(self._kept)
                 self._recover_commits(pages)
                 self.awaits_version = awaits[0].version if awaits else ABSENT
                 self.refusal = describe_compensated(job_id) if len(data) > len(self.stream_head) else ""

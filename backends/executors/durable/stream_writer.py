@@ -5,14 +5,17 @@ from __future__ import annotations
 import contextvars
 import threading
 import time
+from array import array
 from collections import deque
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Final
+from zlib import crc32
 
 from callboard.backends.forks import renew_in_children
 from callboard.backends.store.refusals import StoreClosed
 from callboard.backends.threads import started
 from callboard.core.durable.streams import (
+    NOT_REPLAYED,
     REORDERED,
     STREAM_MAX_BYTES,
     Chunk,
@@ -28,6 +31,7 @@ from callboard.core.durable.streams import (
     read_entries,
 )
 from callboard.core.errors import StaleToken, StoreUnavailable
+from callboard.core.execution.memory import EMITTED, pack_numbers
 from callboard.core.execution.run_entries import stream_id
 from callboard.core.execution.steps import OURS
 from callboard.core.kv.groups import SHARES_MAX_BYTES
@@ -47,6 +51,7 @@ _PAUSE_MIN_S: Final = 0.005
 _PAUSE_MAX_S: Final = 0.1
 _PAUSE_PER_CHUNK_S: Final = 0.00005
 _RETRY_S: Final = 0.5
+_SUMS_MAX: Final = 100_000
 
 
 class StreamWriter:
@@ -74,6 +79,7 @@ class StreamWriter:
         self._version = ABSENT
         self._steps: dict[str | None, None] = {}
         self._interrupted: list[str] = []
+        self._sums = array("Q", [0])  # of the checksums of the first n pieces outside steps, whatever their order
 
     @property
     def is_dirty(self) -> bool:
@@ -94,7 +100,16 @@ class StreamWriter:
     def emit(self, step: str | None, value: object) -> None:
         """Buffer a piece. Raises Unserialisable and PayloadTooLarge."""
         self._steps[step] = None
-        self.add(entry_of(step, value))
+        self.add(entry := entry_of(step, value))
+        if step is None and len(self._sums) <= _SUMS_MAX:
+            with self._lock:
+                self._sums.append(self._sums[-1] + crc32(entry.data or b""))
+
+    def emitted_beside(self, steps: Sequence[str]) -> None:
+        """Record the pieces outside steps so far: they may come from these running steps, which a replay skips."""
+        count = len(self._sums) - 1
+        for step in steps:
+            self._memory.add(EMITTED + step, pack_numbers(count, self._sums[count]))
 
     def add(self, *entries: Entry) -> None:
         """Buffer entries, and have them written soon."""
@@ -129,8 +144,13 @@ class StreamWriter:
         if steps:
             self.add(*(Entry(step, None) for step in steps))
 
-    def roll_back_unfinished(self) -> None:
-        """Roll back the pieces of all steps without a result, such as the losers of a race."""
+    def returned(self, add_warning: Callable[[str, str, str], None]) -> None:
+        """Roll back the pieces of all steps without a result, such as the losers of a race, and report lost ones."""
+        for name in self._memory.names(EMITTED) if self._warn is not None else ():
+            count, checksums = self._memory.numbers(EMITTED + name)
+            if self._memory.knows(name) and checksums not in self._sums[count : count + 1]:
+                add_warning("stream_not_replayed", name, NOT_REPLAYED.format(name))
+                break
         self._mark(Mark.RETURNED)
         if steps := [step for step in self._steps.copy() if step is not None and not self._memory.knows(step)]:
             self.add(*(Entry(step, None) for step in steps))

@@ -109,3 +109,53 @@ def test_many_large_values_are_written_in_parts(engine, rig):
     engine.work()
     assert len(newest_values(rig.store, job_id, 100)[0]) == 60
     assert newest_values(rig.store, job_id)[1] == "only the newest 20 published values are shown"
+
+
+@callboard.job(name="published.reader", serial="desk")
+def reader():
+    job = callboard.current_job()
+    if (request := job.take("request")) == "fail":
+        raise callboard.PermanentError("declined")
+    job.publish(request, job.job_id)
+    job.publish("last", request)
+    if request != "stop":
+        job.continue_as_new()
+
+
+def test_a_reply_comes_from_the_later_reader_that_took_the_request(engine):
+    queue = engine.queue
+    (first,) = {queue.post(reader.bind(), request) for request in ("a", "b", "c")}
+    engine.work()
+    readers = [queue.query(first, request, 0) for request in "abc"]
+    assert (len(set(readers)), queue.query(first, "last")) == (3, "a")
+    assert values(engine, readers[1]) == {"b": readers[1], "last": "b"}
+    with pytest.raises(callboard.ResultTimeout):
+        queue.query(first, "stop", 0)
+    last = queue.post(reader.bind(), "stop")
+    engine.work()
+    assert asyncio.run(queue.aquery(first, "stop", 0)) == last
+    with pytest.raises(callboard.NotFound):
+        queue.query(last, "a", 0)  # an earlier reader's reply is to an earlier request
+
+
+def test_a_failed_reader_fails_only_the_request_that_it_took(engine):
+    (first,) = {engine.queue.post(reader.bind(), request) for request in ("fail", "b")}
+    engine.work()
+    assert engine.queue.query(first, "b", 0) != first
+    with pytest.raises(callboard.JobFailed, match="declined"):
+        engine.queue.query(first, "fail", 0)
+
+
+@callboard.job(name="published.tenants", serial="desk", tenant="{tenant}")
+def tenants_reader(tenant):
+    callboard.current_job().publish(callboard.current_job().take("request"), tenant)
+
+
+def test_a_readers_id_reaches_no_value_of_another_tenant(engine):
+    ids = []
+    for tenant in ("acme", "other"):
+        ids.append(engine.queue.post(tenants_reader.bind(tenant), tenant))
+        engine.work()
+    assert engine.queue.query(ids[1], "other", 0) == "other"
+    with pytest.raises(callboard.NotFound):
+        engine.queue.query(ids[0], "other", 0)

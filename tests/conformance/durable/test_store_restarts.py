@@ -153,3 +153,33 @@ def test_bulk_actions_find_jobs_of_a_batch_by_a_result(engine):
     assert list(engine.queue.fork_all(step="amount", result="<0").done) == list(done)
     assert engine.queue.fork_all(step="amount", result="<0").done == {}
     assert engine.work() == 4
+
+
+@callboard.job(name="restarts.transfer", max_attempts=1)
+def transfer(cents, depth=0):
+    if depth:
+        callboard.current_job().run("inner", callboard.group([transfer.bind(cents, depth - 1)]))
+    elif PRICE["cents"] < 0:
+        raise ConnectionError("the bank is away")
+    else:
+        LOG.append(cents)
+
+
+@callboard.job(name="restarts.payout", strict=True)
+def payout(policy):
+    job = callboard.current_job()
+    with pytest.raises(callboard.JobFailed):
+        job.run("fee", transfer.bind(1))
+    job.run("transfer", transfer.bind(job.step("amount", lambda: PRICE["cents"]), 1), parent_close_policy=policy)
+
+
+@pytest.mark.parametrize("policy", ["abandon", "cancel"])
+def test_rerun_takes_only_the_children_that_it_replaces_off_the_failed_list(engine, policy):
+    job_id = pushed(engine, 61, job=payout.bind(policy))
+    assert len(engine.queue.rerun_all(ids=[job_id], step="amount", dry_run=True).failed_children) == 4
+    engine.queue.rerun(job_id, "amount")
+    engine.work()
+    assert (engine.result(job_id), LOG) == (None, [5])
+    engine.queue.failed.retry_all()
+    engine.work()
+    assert LOG == [5, 1]

@@ -13,6 +13,7 @@ from durablekit import as_job, open_lab
 
 import callboard
 from callboard import current_job, testing
+from callboard.actors.inboxes import check_inboxes
 from callboard.backends.executors.durable import inbox_waits
 from callboard.backends.executors.durable.open_questions import OpenQuestions
 from callboard.backends.executors.durable.run_state import RunState
@@ -258,12 +259,47 @@ def test_fork_reads_on_when_the_reader_behind_it_is_cancelled(lab):
     assert (lab.queue.post(reader, "c"), lab.finish()) == (lab.id, ["a", "b", "c"])
 
 
-def test_rerun_warns_of_the_messages_that_it_drops(lab):
-    lab.start(two)
+@pytest.mark.parametrize("action", ["rerun", "fork"])
+@pytest.mark.parametrize("step", ["open", "take 0", "use 1"])
+def test_repair_keeps_the_taken_messages_in_their_order(lab, action, step):
+    def job():
+        current_job().step("open", int)
+        taken = [current_job().step(f"use {n}", lab.do, current_job().take(f"take {n}", 60, "none")) for n in range(3)]
+        return [len(taken), current_job().take("last")]
+
+    lab.start(job)
+    for message, after_s in (("a", 61), ("b", 0)):
+        lab.queue.post(lab.id, message, id=message)
+        lab.work()
+        lab.work(after_s)
+    if action == "fork":
+        lab.queue.cancel(lab.id)
+        lab.id = lab.queue.fork(lab.id, step)
+    else:
+        lab.queue.rerun(lab.id, step)
+    lab.queue.post(lab.id, "c")
+    assert (lab.finish(), lab.queue.job(lab.id).warnings) == ([3, "c"], ())
+    assert lab.did[3:] == (["none", "b"] if step == "use 1" else ["a", "none", "b"])
+    with pytest.raises(Conflict, match="name the step after it"):
+        lab.queue.fork(lab.id, "take 2")
+
+
+def test_rerun_warns_if_a_cancelled_take_may_overtake_a_kept_one(lab):
+    async def job():
+        await current_job().astep("open", int)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(current_job().atake("hasty"), 60)
+        return await atwo()
+
+    lab.start(job)
+    lab.work(61)
     lab.queue.post(lab.id, "a")
     lab.work()
-    lab.queue.rerun(lab.id, "first")
-    assert [one.code for one in lab.queue.job(lab.id).warnings] == ["messages_not_kept"]
+    lab.queue.rerun(lab.id, "open")
+    lab.work()
+    lab.work(61)
+    lab.queue.post(lab.id, "b")
+    assert (lab.finish(), lab.queue.job(lab.id).warnings[0][:2]) == (["a", "b"], ("messages_reordered", "hasty"))
 
 
 @pytest.mark.parametrize("function", [two, atwo])
@@ -340,6 +376,19 @@ def test_messages_and_readers_are_encrypted_and_need_the_key(lab):
     for to in (reader, bound, queue.push(bound)):
         with pytest.raises(UsageError, match="payload key"):
             lab.queue.post(to, 1)
+
+
+@pytest.mark.parametrize("started_by", ["leader", "post"])
+def test_each_reader_renews_the_payload_key_of_an_inbox_that_is_never_empty(lab, started_by):
+    pytest.importorskip("cryptography")
+    old, both, new = (callboard.Queue(sealed(lab.queue.store, PayloadKeys([key * 32 for key in keys])), "memory://")
+                      for keys in ("o", "no", "n"))
+    both.cancel(reader := old.post(bound := as_job(two, serial="k").bind(), 1))
+    if started_by == "post":
+        both.post(bound, 2)
+    else:
+        assert check_inboxes(both.store, None, [inbox.box_in(reader)]) == (1, [])
+    assert new.post(bound, 3) != reader
 
 
 def test_inline_queue_runs_the_reader_and_a_replay_posts_nothing():

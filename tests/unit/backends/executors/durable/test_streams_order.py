@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 from durablekit import open_lab
 
@@ -118,3 +120,32 @@ def test_finished_step_can_be_retracted(lab):
 
     lab.start(work)
     assert final(lab) == ([value for value in CHAPTERS if value != 1], [])
+
+
+@pytest.mark.parametrize(("source", "expected"), [
+    ("step", (["a", "b"], ["stream_not_replayed"])), ("job", (["token", "a", "b"], []))])
+def test_pieces_beside_a_step_are_reported_if_the_replay_lacks_them(lab, source, expected):
+    async def work():
+        job, has_begun, is_emitted = current_job(), asyncio.Event(), asyncio.Event()
+
+        async def forward():
+            await has_begun.wait()
+            await job.aemit("token")
+            is_emitted.set()
+
+        async def write():
+            has_begun.set()
+            await is_emitted.wait()
+
+        task = asyncio.create_task(forward())
+        await job.astep("write", write)
+        if source == "job":
+            has_begun.set()
+            await task
+        task.cancel()
+        await job.asleep("nap", 5)
+        for piece in "ab":
+            await job.aemit(piece)
+
+    lab.start(work, strict=True)
+    assert final(lab) == expected

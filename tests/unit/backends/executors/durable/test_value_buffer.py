@@ -62,18 +62,46 @@ def test_replays_write_neither_old_nor_unchanged_values(lab, written, function, 
         lab.queue.query(flow_id, "numbers")
 
 
-def test_a_value_is_stored_before_the_next_step_and_dropped_by_an_error(lab):
+def test_a_value_is_stored_before_the_next_step_and_at_an_error(lab):
     def work():
         job = current_job()
         job.publish("status", "begun")
         job.step("read", lambda: lab.do(lab.queue.query(job.job_id, "status")))
-        job.publish("status", "done")
-        job.publish("total", 1)
+        job.publish("status", "declined")
         raise callboard.PermanentError("declined")
 
-    assert (lab.start(work), lab.did, lab.queue.query(lab.id, "status")) == (["failed"], ["begun"], "begun")
+    assert (lab.start(work), lab.did, lab.queue.query(lab.id, "status")) == (["failed"], ["begun"], "declined")
     with pytest.raises(callboard.JobFailed, match="declined"):
         lab.queue.query(lab.id, "total")
+
+
+@pytest.mark.parametrize("waits", [0, 1])
+def test_an_error_stores_the_values_of_a_run_that_began_nothing(lab, waits):
+    def work():
+        for _ in range(waits):
+            current_job().sleep("nap", 60)
+        current_job().publish("status", "rejected")
+        raise callboard.PermanentError("rejected")
+
+    assert (lab.start(work) + lab.work(60))[-1] == "failed"
+    assert lab.queue.query(lab.id, "status") == "rejected"
+
+
+@pytest.mark.parametrize("fails_at", [0, 1, 2])
+def test_an_error_in_the_middle_of_a_replay_stores_no_old_value(lab, written, fails_at):
+    def work():
+        job = current_job()
+        for number in range(3):
+            job.publish("at", number)
+            if lab.did and number == fails_at:
+                raise callboard.PermanentError("a bad deploy")
+            job.step(f"step {number}", int)
+        job.publish("at", 3)
+        job.sleep("nap", 60)
+
+    lab.start(work)
+    lab.do("deploy")
+    assert (lab.work(60), written) == (["failed"], [0, 1, 2, 3])
 
 
 def test_a_value_in_finally_is_not_stored_when_the_job_falls_asleep(lab, written):
@@ -107,4 +135,4 @@ def test_misuse_is_refused(lab, written, misuse, message):
     lab.start(lambda: misuse(current_job()))
     with pytest.raises(callboard.JobFailed, match=message):
         lab.finish()
-    assert written == []
+    assert len(written) == (1_000 if "too many" in message else 0)
