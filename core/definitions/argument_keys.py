@@ -60,8 +60,23 @@ def split_pattern(pattern: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
 
 
 def _names(options: JobOptions) -> dict[str, str]:
-    """Map each argument that the patterns use to one pattern that uses it."""
-    return {name: key for key in keys_in(options) for _, name in _parts(key) if name is not None}
+    """Map each argument that the patterns use to one pattern that uses it. A cost may use "argument.field"."""
+    if not options.costs:
+        return {name: key for key in keys_in(options) for _, name in _parts(key) if name is not None}
+    return _names(replace(options, costs=None)) | {cost[1:-1]: cost for _, cost in options.costs
+                                                   if isinstance(cost, str)}
+
+
+def _value_at(job: str, arguments: Mapping[str, Any], path: str) -> object:
+    """Return a serialised argument, or its field. Raises InvalidArgument."""
+    value: Any = arguments
+    for name in path.split("."):
+        try:
+            value = value[name]
+        except (KeyError, TypeError):
+            raise InvalidArgument(f"job {job!r}: its cost is made of {path}, and that argument is sent without a "
+                                  f"field {name}", job=job) from None
+    return value
 
 
 def _parameters(definition: JobDefinition) -> Mapping[str, inspect.Parameter]:
@@ -123,8 +138,8 @@ def _check(definition: JobDefinition, known: list[str]) -> None:
         names = _names(definition.options)
     except InvalidArgument as error:
         raise InvalidJob(f"job {definition.name!r}: {error.message}", cause=error) from error
-    for name, key in names.items():
-        if name not in known:
+    for path, key in names.items():
+        if (name := path.partition(".")[0]) not in known:
             raise InvalidJob(f"job {definition.name!r}: the key {key!r} names {name}, which is not an argument of it"
                              f"{did_you_mean(name, known)}; it takes {', '.join(known) or 'none'}. For a brace itself "
                              "write two")
@@ -133,12 +148,13 @@ def _check(definition: JobDefinition, known: list[str]) -> None:
 def key_defaults(definition: JobDefinition) -> dict[str, str]:
     """Return the text that patterns use for each argument that a push may omit."""
     found: dict[str, str] = {}
-    for name in _names(definition.options):
+    for path in _names(definition.options):
+        name = path.partition(".")[0]
         parameter = _parameters(definition)[name]
         if parameter.default is not parameter.empty:
             with suppress(InvalidArgument):  # unusable in a key: a push that omits it gets an error
                 sent = read_body(encode_body(definition.name, {name: parameter.default}, {}, definition.annotations))
-                found[name] = _word(definition.name, name, sent.arguments[name])
+                found[path] = _word(definition.name, path, _value_at(definition.name, sent.arguments, path))
     return found
 
 
@@ -158,9 +174,9 @@ def filled(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, st
         return _fitted(key, most, barred)
 
     def cost_of(pattern: int | str) -> int:
-        cost = fill(str(pattern), words)
-        if not (cost.isdecimal() and len(cost) <= len(str(COST_MAX)) and 1 <= int(cost) <= COST_MAX):
-            raise InvalidArgument(f"job {job!r}: its cost {pattern} must be an integer from 1 to {COST_MAX:,}, not "
+        cost = words[pattern[1:-1]] if isinstance(pattern, str) else str(pattern)
+        if not (cost.isdecimal() and len(cost) <= len(str(COST_MAX)) and int(cost) <= COST_MAX):
+            raise InvalidArgument(f"job {job!r}: its cost {pattern} must be an integer from 0 to {COST_MAX:,}, not "
                                   f"{quoted(cost)}", job=job)
         return int(cost)
 
@@ -175,15 +191,17 @@ def key_words(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str,
               positional: Sequence[str] = ()) -> dict[str, str]:
     """Return the text of each argument that the patterns use. Raises as `filled`."""
     body, words = _by_name(body, positional), dict[str, str]()
-    for name, key in _names(patterns).items():
+    for path, key in _names(patterns).items():
+        name = path.partition(".")[0]
         is_cost = patterns.costs and key in dict(patterns.costs).values()
         what = "cost" if is_cost else "tag" if key in (patterns.tags or ()) else "key"
         if name in body.inputs:
             raise InvalidArgument(f"job {job!r}: its {what} {key!r} is made at the push, and {name} is the result of a "
                                   f"step, which comes later: give this step a {what} of its own", job=job)
-        if name not in body.arguments and name not in defaults:
+        if name not in body.arguments and path not in defaults:
             raise InvalidArgument(f"job {job!r}: its {what} {key!r} is made of {name}: give that at the push", job=job)
-        words[name] = _word(job, name, body.arguments[name], what) if name in body.arguments else defaults[name]
+        is_given = name in body.arguments
+        words[path] = _word(job, path, _value_at(job, body.arguments, path), what) if is_given else defaults[path]
     return words
 
 

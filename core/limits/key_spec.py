@@ -96,17 +96,17 @@ def keys_of(value: object) -> tuple[str, ...] | None:
 
 
 def costs_of(limit: object, *, has_patterns: bool = False) -> tuple[tuple[str, int | str], ...] | None:
-    """Return the costs other than 1 of a `limit` with valid keys, or None. Raises InvalidArgument."""
+    """Return the costs other than 1 of a `limit` with valid keys, or None. 0 counts as 1. Raises InvalidArgument."""
     if not isinstance(limit, Mapping):
         return None
     costs = cast("Mapping[str, int | str]", limit)
     for key, cost in costs.items():
         if not isinstance(cost, str):
-            whole(cost, f"the cost under key {key!r}", 1, COST_MAX)
-        elif not (has_patterns and cost[:1] + cost[-1:] == "{}" and cost[1:-1].isidentifier()):
+            whole(cost, f"the cost under key {key!r}", 0, COST_MAX)
+        elif not (has_patterns and cost[:1] + cost[-1:] == "{}" and all(map(str.isidentifier, cost[1:-1].split(".")))):
             raise InvalidArgument(f"the cost under key {key!r} must be an integer or, in a job's definition, an "
-                                  f"argument's name in braces, not {quoted(cost)}")
-    return tuple(sorted((key, cost) for key, cost in costs.items() if cost != 1)) or None
+                                  f"argument or its field in braces, not {quoted(cost)}")
+    return tuple(sorted((key, cost) for key, cost in costs.items() if cost not in (0, 1))) or None
 
 
 def merge_costs(costs: Iterable[tuple[str, int | str]]) -> tuple[tuple[str, int], ...]:

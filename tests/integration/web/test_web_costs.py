@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import dataclass
 from types import SimpleNamespace
 
 import pytest
@@ -49,6 +50,8 @@ def costs_in(queue) -> list[dict[str, int]]:
     (lambda queue: queue.push(ask.bind(), limit="tokens:m"), [{}]),
     (lambda queue: queue.push_many([ask.bind(1), ask.bind(7, "x")]), [{}, {"tokens:x": 7}]),
     (lambda queue: queue.push_many([ask.bind()] * 2, limit={"gpu": 3}), [{"gpu": 3}] * 2),
+    (lambda queue: queue.push(ask.bind(0)), [{}]),
+    (lambda queue: queue.push(ask.bind(), limit={"gpu": 0}), [{}]),
     (lambda queue: queue.push(parent.bind()), [{"tokens:m": 40}]),
     (lambda queue: queue.push(callboard.chain(ask.bind()), limit={"tokens:m": 2, "a": 3}), [{"a": 3, "tokens:m": 40}]),
     (lambda queue: queue.push(callboard.chain(adds.bind()), limit={"a": 3}), [{"a": 3, "tokens:m": 40}]),
@@ -70,13 +73,31 @@ def test_fork_cron_entry_and_push_by_name_keep_the_costs(queue):
         assert about_of(job.gate).costs == (("tokens:m", 40),)
 
 
+@dataclass(frozen=True)
+class Request:
+    tokens: int = 5
+
+
+@callboard.job(name="costs.field", limit={"typed": "{request.tokens}", "plain": "{usage.input.tokens}"})
+def with_fields(usage: dict, request: Request = Request()) -> None:
+    pass
+
+
+def test_a_cost_comes_from_a_field_of_an_argument(queue):
+    usage = {"input": {"tokens": 7}}
+    queue.push_many([with_fields.bind(usage), with_fields.bind(usage, Request(9)), with_fields.bind(usage, Request())])
+    assert [job.costs for job in testing.pushed(queue, with_fields)] == [{"plain": 7, "typed": n} for n in (5, 9, 5)]
+    with pytest.raises(callboard.InvalidArgument, match="without a field tokens"):
+        queue.push(with_fields.bind({"input": "text"}))
+
+
 def test_api_takes_the_cost_from_the_arguments_and_refuses_a_bad_one(queue, http):
     good, bad = (http.post("/v1/jobs", json={"job": "costs.ask", "args": {"tokens": tokens}},
                            headers=bearer(push=["costs.*"])) for tokens in (9, -9))
     assert (good.is_success, bad.is_client_error, costs_in(queue)) == (True, True, [{"tokens:m": 9}])
 
 
-@pytest.mark.parametrize("cost", [0, -1, 1.5, True, None, "3", "{tokens}", 10**10])
+@pytest.mark.parametrize("cost", [-1, 1.5, True, None, "3", "{tokens}", 10**10])
 def test_push_refuses_a_bad_cost(queue, cost):
     with pytest.raises(callboard.InvalidArgument, match="the cost under key 'gpu' must be"):
         queue.push(ask.bind(), limit={"gpu": cost})
