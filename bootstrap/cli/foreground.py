@@ -53,7 +53,7 @@ def load(config: Config, app: tuple[str, ...]) -> None:
 
 
 @contextmanager
-def as_on_a_node(definition: JobDefinition, *, trace: bool, as_json: bool) -> Generator[None]:
+def as_on_a_node(definition: JobDefinition | None, *, trace: bool, as_json: bool) -> Generator[None]:
     """Run the start and stop hooks of a node and a worker process. `as_json` reserves standard output for JSON."""
     from callboard.backends.executors.lifecycle_hooks import SLOT_VARIABLE, start_child, start_node, stop_child  # noqa: PLC0415 - as in load
     from callboard.backends.executors.stop_signal import NodeStopSignal  # noqa: PLC0415 - as in load
@@ -68,7 +68,7 @@ def as_on_a_node(definition: JobDefinition, *, trace: bool, as_json: bool) -> Ge
         os.environ.setdefault(SLOT_VARIABLE, "0")
         start_child(wait_for, limit_s=None)
         stack.callback(stop_child, wait_for, lambda error: hint(str(error)))
-        if trace:
+        if trace and definition is not None:
             stack.enter_context(_stopping_in(definition))
         yield
 

@@ -10,6 +10,7 @@ import click
 from callboard.cli.foreground import app_of, as_on_a_node, debug_options, echo_raised, load
 from callboard.cli.options import EXIT_CODES, client_of, common_options, setting_options
 from callboard.cli.output import echo_json, hint
+from callboard.cli.selection import check_selection, filter_options, pop_conditions
 from callboard.config.sources import Config
 from callboard.core.errors import CodecError, NotFound, ResultLost, Unsealed, UsageError
 from callboard.core.text.printable import printable
@@ -17,38 +18,61 @@ from callboard.core.text.printable import printable
 if TYPE_CHECKING:
     from callboard.core.definitions.definition import JobDefinition
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord, NewJob, TakenJob
+    from callboard.core.records import JobRecord, NewJob
 
 
 @click.command("replay", epilog=EXIT_CODES)
-@click.argument("job_id", metavar="ID")
+@click.argument("job_id", metavar="[ID]", required=False)
 @debug_options
+@click.option("--check", is_flag=True, help="Run no step, and report whether the job could go on with this code.")
+@click.option("--all", "every", is_flag=True, help="With --check: all unfinished jobs that meet the conditions below.")
+@filter_options
 @setting_options("app")
 @common_options
-def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any) -> int:
-    """Run a stored job in this process, without writing to the store.
+def replay(job_id: str | None, *, check: bool, every: bool, debug: bool, trace: bool, as_json: bool,
+           **flags: Any) -> int:
+    """Run a stored job in this process, or check new code against all, without writing to the store.
 
     \b
       callboard replay 01893... --app myapp.jobs
       callboard replay 01893... --app myapp.jobs --pdb
+      callboard replay --all --check --app myapp.jobs
 
     The job has its id, arguments, headers and tags, and runs within the app's hooks, without a time limit. In the store
     it stays as it is. Jobs that it pushes and events that it sends are listed, not stored. Steps that an earlier
     attempt did are not repeated. Where it would sleep or wait, the replay ends, and says so. All else that the job does
     is real: it sends its mails and writes its rows.
+
+    --check is for before a deploy. It replays each job as far as it has got, and runs no step. The code between steps
+    does run, as do the app's hooks. A job without steps is not run: only its name and arguments are checked. It groups
+    the jobs by cause, and exits with 1 if any would fail.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     import logging  # noqa: PLC0415 - only where it is used
 
-    from callboard.connections import put_between  # noqa: PLC0415 - as above
-    from callboard.core.registry import registry  # noqa: PLC0415 - as above
-    from callboard.fakes.read_only_store import Left, unwritten  # noqa: PLC0415 - as above
-
+    conditions = pop_conditions(flags)
+    check_selection(conditions, every=every, has_id=job_id is not None)
+    if every and not check:
+        raise click.UsageError("--all needs --check: without it, a replay runs new steps for real")
+    if check and (debug or trace):
+        raise click.UsageError("--check opens no debugger: leave out --pdb and --trace")
     config = Config(flags)
-    app = app_of(config, f"callboard replay {job_id}")
-    left = Left(lambda line: hint(printable(line)))
+    app = app_of(config, f"callboard replay {job_id or '--all'}")
     log = logging.getLogger("callboard.scheduler")  # it would log entries that are not really written
     click.get_current_context().call_on_close(partial(log.setLevel, log.level))
     log.setLevel(logging.ERROR)
+    if job_id is not None and not check:
+        return _replay_one(config, app, job_id, debug=debug, trace=trace, as_json=as_json)
+    from callboard.cli import replay_check  # noqa: PLC0415 - as above
+
+    return replay_check.check(config, app, conditions if every else {"ids": [job_id]}, as_json=as_json)
+
+
+def _replay_one(config: Config, app: tuple[str, ...], job_id: str, *, debug: bool, trace: bool, as_json: bool) -> int:
+    from callboard.connections import put_between  # noqa: PLC0415 - as in replay
+    from callboard.core.registry import registry  # noqa: PLC0415 - as in replay
+    from callboard.fakes.read_only_store import Left, unwritten  # noqa: PLC0415 - as in replay
+
+    left = Left(lambda line: hint(printable(line)))
     with put_between(lambda store: unwritten(store, left)):
         store = client_of(config).store
         row = _row(store, job_id)
@@ -75,7 +99,7 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
 
 def _row(store: JobStore, job_id: str) -> JobRecord:
     """Read a job and verify its arguments. Raises NotFound, or CodecError if they can't be read."""
-    from callboard.core.body import read_body  # noqa: PLC0415 - as in replay
+    from callboard.control.deploy_check import with_open_body  # noqa: PLC0415 - as in replay
     from callboard.core.scheduling import debounce  # noqa: PLC0415 - as in replay
     from callboard.core.storage.ids import FLOW_NAME  # noqa: PLC0415 - as in replay
     from callboard.reads.results import unknown  # noqa: PLC0415 - as in replay
@@ -92,16 +116,12 @@ def _row(store: JobStore, job_id: str) -> JobRecord:
     if not row.body:
         raise NotFound(f"the arguments of job {job_id} are not kept any more: it has ended, and the store needed the "
                        "memory", job_id)
-    opened = getattr(store, "body_to_run", None)
-    if opened is not None:  # with a payload key, a job that was not encrypted with it must not run
-        row = row._replace(body=opened(row))
     try:
-        read_body(row.body)
+        return with_open_body(store, row)
     except Unsealed as error:
         raise Unsealed(f"the arguments of job {job_id} are {error.message}", job_id) from error
     except CodecError as error:
         raise CodecError(f"the arguments of job {job_id} can't be read: {error.message}", job_id) from error
-    return row
 
 
 def _warn_if_active(row: JobRecord) -> None:
@@ -120,11 +140,13 @@ def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException 
     from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in replay
     from callboard.backends.executors.durable.step_memory import store_of_jobs  # noqa: PLC0415 - as in replay
     from callboard.backends.executors.job_runner import Runs  # noqa: PLC0415 - as in replay
+    from callboard.control.deploy_check import as_taken  # noqa: PLC0415 - as in replay
     from callboard.core.execution.error_groups import parts_of  # noqa: PLC0415 - as in replay
     from callboard.core.execution.large_results import whole  # noqa: PLC0415 - as in replay
     from callboard.core.execution.outcome import QueueDefaults  # noqa: PLC0415 - as in replay
     from callboard.core.execution.result import decode_result  # noqa: PLC0415 - as in replay
     from callboard.core.execution.runs import EndKind  # noqa: PLC0415 - as in replay
+    from callboard.core.records import JobState  # noqa: PLC0415 - as in replay
     from callboard.testing.engine import discard_event, execute  # noqa: PLC0415 - as in replay
 
     def progress(_token: object, fields: dict[str, Any]) -> None:
@@ -132,7 +154,8 @@ def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException 
         hint(printable(f"progress: {share}{fields['message']}"))
 
     limit_s = definition.options.timeout_s or QueueDefaults().timeout_s  # visible to the job, but not enforced
-    ending, error = execute(Runs(discard_event, progress), _taken(row), SystemClock().boot_s(), limit_s)
+    attempt = row.attempts + 1 if row.state is JobState.RUNNING else max(1, row.attempts)
+    ending, error = execute(Runs(discard_event, progress), as_taken(row, attempt), SystemClock().boot_s(), limit_s)
     if ending.kind is EndKind.ASLEEP and error is not None:
         return None, None, str(parts_of(error)[0])
     try:
@@ -140,16 +163,6 @@ def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException 
     except ResultLost as lost:  # not plain data: the job completes without a result
         hint(f"note: {lost.message}")
         return None, error, ""
-
-
-def _taken(row: JobRecord) -> TakenJob:
-    """Rebuild the job as its last attempt received it, or as its first would."""
-    from callboard.core.records import JobState, Step, TakenJob, Token  # noqa: PLC0415 - as in replay
-
-    attempt = row.attempts + 1 if row.state is JobState.RUNNING else max(1, row.attempts)
-    return TakenJob(
-        row.ref, row.id, row.token or Token(0, 0), row.name, row.queue, row.body, attempt, row.losses, Step.HANDLE,
-        row.max_attempts, timeout_s=None, backoff=None, error=None, has_failed_hook=False, pushed_ms=row.pushed_ms)
 
 
 def _pushed(job: NewJob) -> dict[str, Any]:

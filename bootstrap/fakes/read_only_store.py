@@ -146,12 +146,22 @@ class Left:
         pushed: Jobs in push order, except those whose id the store already had.
         steps: The names of the steps that the replay ran.
         sent: Events, each as its recipient's id and its name.
+        now_ms: The time that reads of entries report; None for the store's.
+        on_reset: For each store, the function that empties its overlays.
     """
 
     tell: Callable[[str], None]
     pushed: list[NewJob] = field(default_factory=list["NewJob"])
     steps: list[str] = field(default_factory=list[str])
     sent: list[tuple[str, str]] = field(default_factory=list[tuple[str, str]])
+    now_ms: int | None = None
+    on_reset: list[Callable[[], None]] = field(default_factory=list["Callable[[], None]"])
+
+    def reset(self, now_ms: int | None = None) -> None:
+        """Forget all writes, so that the next job's replay sees only what is stored."""
+        self.pushed, self.steps, self.sent, self.now_ms = [], [], [], now_ms
+        for reset in self.on_reset:
+            reset()
 
 
 @former_methods
@@ -163,9 +173,13 @@ class _ReadOnlyStore:
     def __init__(self, inner: JobStore, left: Left) -> None:
         self._inner = inner
         self._left = left
+        self._reset()
+        left.on_reset.append(self._reset)
+
+    def _reset(self) -> None:
         self._steps: set[tuple[str, str]] = set()
-        self._entries = KvOverlay(inner)
-        self.result_files = None if (files := files_of(inner)) is None else FileOverlay(files)
+        self._entries = KvOverlay(self._inner)
+        self.result_files = None if (files := files_of(self._inner)) is None else FileOverlay(files)
 
     def __getattr__(self, name: str) -> Any:
         if name == "push_in_turn":  # optional for stores: callers fall back to `push`
@@ -232,7 +246,7 @@ class _ReadOnlyStore:
                      for entry in entries):
             self._report_stored(page)
             self._entries.hold(Change([Drop(DATA, undone_id(page.line))]), 0)  # a compensated job can be replayed
-        return self._entries.over(asks, found)
+        return self._entries.over(asks, found._replace(now_ms=self._left.now_ms or found.now_ms))
 
     def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
                       durable: bool = False) -> WriteResult:

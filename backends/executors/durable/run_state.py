@@ -207,6 +207,9 @@ class RunState:
         values: None until the job publishes.
     """
 
+    runs_steps = True
+    """False in a dry run, where a step without an outcome is a wait that never ends."""
+
     def __init__(self, context: JobContext) -> None:
         """Set up the state without reading the store."""
         self.context = context

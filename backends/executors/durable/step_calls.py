@@ -89,6 +89,8 @@ class StepCall(Checkpoint):
     @property
     def may_block(self) -> bool:
         """True if `restore` has to call the store."""
+        if not self.state.runs_steps:
+            return not self.has_outcome
         return self._retry_s is not None or (self.memory.knows(memory.TRIES + self.call.key) and not self.has_outcome)
 
     @property

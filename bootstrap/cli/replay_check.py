@@ -1,0 +1,72 @@
+"""`callboard replay --check`: its course and its report. It is imported only when it is used."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import redirect_stdout
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.cli.foreground import as_on_a_node, load
+from callboard.cli.options import client_of
+from callboard.cli.output import count, echo, echo_json, progress
+from callboard.connections import put_between
+from callboard.control.deploy_check import FATAL, DeployCheck, jobs_to_check
+from callboard.core.durable.restarts import job_of
+from callboard.core.errors import UsageError
+from callboard.core.monitoring.job_filter import filter_of
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.text.printable import printable
+from callboard.fakes.read_only_store import Left, unwritten
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from callboard.config.sources import Config
+    from callboard.control.deploy_check import Cause, CheckReport, Verdict
+
+_WORDS: Final[dict[Verdict, str]] = {
+    "fails": "would fail", "unrunnable": "can't run on this code", "unreadable": "can't be read",
+    "warns": "would go on with a warning", "partial": "checked only in part", "running": "running and not replayed"}
+_CAUSES_MAX: Final = 20
+_IDS_MAX: Final = 3
+_MESSAGE_MAX: Final = 600
+
+
+def check(config: Config, app: tuple[str, ...], conditions: Mapping[str, Any], *, as_json: bool) -> int:
+    """Check the matching jobs against the app, print the causes, and return the exit code."""
+    left = Left(lambda _line: None)
+    with put_between(lambda store: unwritten(store, left)):
+        store = client_of(config).store
+        wanted = filter_of(conditions, store.store_now_ms)
+        for job_id in wanted.ids or ():
+            if job_of(store, job_id).name == FLOW_NAME:
+                raise UsageError(f"job {job_id} is a workflow, which runs nothing itself: check one of its jobs")
+        with redirect_stdout(sys.stderr):
+            load(config, app)
+        ids, checker = jobs_to_check(store, wanted), DeployCheck(store, left)
+        with as_on_a_node(None, trace=False, as_json=True), progress("check", len(ids)) as advance:
+            checker.run(ids, advance)
+    report = checker.report
+    causes = sorted(report.causes.values(), key=lambda one: (list(_WORDS).index(one.finding.verdict), -len(one.ids)))
+    if as_json:
+        echo_json({"jobs": report.jobs, "replayed": report.replayed, "failing": report.count(*FATAL),
+                   "causes": [{"name": one.name, **one.finding._asdict(), "ids": one.ids} for one in causes]})
+    else:
+        _echo_report(report, causes)
+    return 1 if report.count(*FATAL) else 0
+
+
+def _echo_report(report: CheckReport, causes: list[Cause]) -> None:
+    for cause in causes[:_CAUSES_MAX]:
+        verdict, message, site = cause.finding
+        more = len(cause.ids) - _IDS_MAX
+        echo(printable(f"{cause.name}: {count(len(cause.ids), 'job')} {_WORDS[verdict]}"))
+        echo(printable(f"  {message[:_MESSAGE_MAX]}" + (f" ({site})" if site else "")))
+        echo(printable(f"  {', '.join(cause.ids[:_IDS_MAX])}" + (f" and {more:,} more" if more > 0 else "")))
+    if len(causes) > _CAUSES_MAX:
+        echo(f"and {count(len(causes) - _CAUSES_MAX, 'more cause')} (--json lists all)")
+    if not report.jobs:
+        echo("no job matches, so nothing was checked")
+        return
+    totals = [f"{jobs:,} {words}" for verdict, words in _WORDS.items() if (jobs := report.count(verdict))]
+    echo(f"{count(report.jobs, 'job')}, {report.replayed:,} replayed: {'; '.join(totals) or 'none would fail'}")
