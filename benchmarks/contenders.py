@@ -160,7 +160,7 @@ _SLOW = {"arq", "saq", "celery-threads", "rq", "rq-simple"}
 CONTENDERS = (*_BARE, _LIST, *_OURS, _FOUR, _APART, *_REDIS_PEERS, *_OTHER_PEERS, *_FOREIGN_PEERS, *_HUNDRED, *_REAL,
               *_LOADS, *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW))
 BY_NAME = {one.name: one for one in CONTENDERS}
-SCRIPTS = ("growth", "leader", "startup", "streams", "backlogs", "keys", "sleepers", "api")
+SCRIPTS = ("growth", "leader", "startup", "streams", "backlogs", "keys", "sleepers", "api", "celery_broker")
 """The scripts that a run includes beside the contenders."""
 
 

@@ -82,7 +82,12 @@ The leader's and a node's store calls for one job, in rounds of 10 or 20 jobs. A
 longer in a backlog that is ten times as large. The two sizes take turns."""
 SLEEPERS_HEAD = ["store", "sleeping jobs", "idle node with 50, % of a core", "with all", "push to start, all / 50",
                  "`send` to the next line, all / 50"]
+CELERY_HEAD = ["acks_late", "runs on", "tasks/s", "CPU a task, ms", "pushes/s", "CPU a push, ms", "PSS, MiB"]
 _SCRIPTS = (
+    ("celery_broker", "A Celery app on callboard", CELERY_HEAD, """\
+The same app and Celery version on Celery's prefork worker and on [a node](../docs/celery.md), each with four processes
+and its defaults, without results. One Redis, which syncs each second, is broker or store. One process sends 4,000 empty
+tasks, and then the worker drains them. CPU includes the server's."""),
     ("keys", "A limit beside slots", ["store", "20 slots, jobs/s", "a limit of 20, jobs/s", "ratio"], """\
 Two nodes run jobs of 80 ms: in turns on 20 slots, and under a [limit key](../docs/limits.md#brief-jobs) that lets 20
 run. At a ratio of 1, the limit is fully used."""),

@@ -33,6 +33,7 @@ class Results:
         keys: the rows of keys.py.
         sleepers: the rows of sleepers.py.
         api: the rows of api.py.
+        celery_broker: the rows of celery_broker.py.
         separate: by script, the method of figures from outside these parts. A new part replaces them.
         parts: the commands that these come from: when, at which commit, and whom each has measured.
     """
@@ -49,6 +50,7 @@ class Results:
     keys: list[list[str]] = field(default_factory=list)
     sleepers: list[list[str]] = field(default_factory=list)
     api: list[list[str]] = field(default_factory=list)
+    celery_broker: list[list[str]] = field(default_factory=list)
     separate: dict[str, str] = field(default_factory=dict)
     parts: list[dict[str, Any]] = field(default_factory=list)
 

@@ -88,6 +88,7 @@ def _script_arguments(options: argparse.Namespace) -> dict[str, tuple[str, ...]]
     stores = ("--stores", "sqlite") if quick else ()
     return {"growth": QUICK_GROWTH if quick else GROWTH, "leader": (), "streams": ("--repetitions", repetitions),
             "backlogs": stores, "keys": ("--turns", repetitions, *stores),
+            "celery_broker": ("--repetitions", repetitions),
             "sleepers": ("sqlite", "--jobs", "200", "--idle-s", "1") if quick else ("sqlite", "redis"),
             "api": ("sqlite", "--seconds", "1") if quick else ("sqlite", "redis", "postgresql")}
 

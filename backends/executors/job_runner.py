@@ -40,7 +40,7 @@ from callboard.core.errors import (
 )
 from callboard.core.execution.error_groups import decisive, only_sleeps, parts_of
 from callboard.core.execution.result import RESULT_MAX_BYTES, encode_returned, lost_result
-from callboard.core.execution.runs import EndKind
+from callboard.core.execution.runs import Discard, EndKind
 from callboard.core.execution.steps import describe_replayed
 from callboard.core.job import FailedJobError
 from callboard.core.records import ErrorRecord, Step, TakenJob, Token
@@ -57,7 +57,7 @@ if TYPE_CHECKING:
 
 _PACKAGE: Final = __file__.rpartition("/backends/")[0]
 _OURS: Final = (f"{_PACKAGE}/backends/executors/", f"{_PACKAGE}/core/definitions/definition.py",
-                f"{_PACKAGE}/testing/", f"{_PACKAGE}/celery/", f"{_PACKAGE}/django/task_jobs.py")
+                f"{_PACKAGE}/testing/", f"{_PACKAGE}/celery", f"{_PACKAGE}/django/task_jobs.py")
 """Files whose frames only lead to a job's own code."""
 _LAZY: Final = (GeneratorType, AsyncGeneratorType, map, filter)
 """Lazy iterators, which run nothing until they are consumed."""
@@ -500,6 +500,8 @@ class Runs:
 
     def judge(self, run: Run, error: BaseException) -> Ending:
         """Turn a job's exception into its outcome. This may run user code: the `retry_after` method."""
+        if isinstance(error, Discard):
+            return Ending(EndKind.CANCELLED)
         steps = run.steps()
         if steps is not None and steps.sleeping and only_sleeps(error) and not (steps.misuse or steps.undone):
             return Ending(EndKind.ASLEEP, snooze_s=steps.sleeping.left_s())

@@ -208,7 +208,7 @@ class PoolJobs:
                     end = RunEnd(entry.token, EndKind(kind), _record(error), permanent, _seconds(retry_after_s),
                                  _seconds(snooze_s), duration_s, _result(result), _state(state))
                 self.others.append(end)
-                return end.kind
+                return None if end.kind is EndKind.CANCELLED and not cancelled else end.kind  # a Discard left nothing
             case _:
                 raise CodecError("not a job outcome")
 

@@ -105,7 +105,7 @@ class ProcessChild(ChildBase):
         message = run.stop(None if is_waiting else threading.get_ident(), cancelled=self._cancelled)
         raised = interrupt_statements(run.token, run.leftovers, _SENT_S)
         if not (is_waiting and self.aio.cancel(message)):
-            raise raised(message)
+            raise getattr(run.instance, "job_stop_error", raised)(message)
 
 
 def _has_output() -> bool:

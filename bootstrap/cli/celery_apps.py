@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 from callboard.backends.executors.app import import_app
 from callboard.config.addresses import canonical_url, mask_url
 from callboard.config.sources import SETTINGS, Config
-from callboard.core.errors import AppImportFailed
+from callboard.core.errors import AppImportFailed, InvalidArgument
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -39,10 +39,12 @@ class AppSettings(NamedTuple):
     Attributes:
         app: Settings derived from Celery's, by name. All other sources override them.
         django: Variables from settings.py. They override a settings file, as with `manage.py callboard node`.
+        celery: For `--celery`, the app's name, module and pool.
     """
 
     app: dict[str, str]
     django: dict[str, str]
+    celery: dict[str, str]
 
 
 def config_of(flags: Mapping[str, Any], warn: Callable[[str], None]) -> tuple[Config, bool]:
@@ -55,14 +57,18 @@ def config_of(flags: Mapping[str, Any], warn: Callable[[str], None]) -> tuple[Co
     app = config.get("app") or ()
     if not app or not speaks_of_celery([*app, *filter(None, [os.environ.get("DJANGO_SETTINGS_MODULE")])]):
         return config, False
-    app_settings = _ask(config, make_tables=not flags.get("store"))
-    if remark := disagreement(config, app_settings.django.get(_STORE.variable)):
+    return with_app_settings(flags, ask_app(config, make_tables=not flags.get("store")), warn), True
+
+
+def with_app_settings(flags: Mapping[str, Any], app_settings: AppSettings, warn: Callable[[str], None]) -> Config:
+    """Return the settings, with the app's where no other source has one."""
+    if remark := disagreement(Config(flags), app_settings.django.get(_STORE.variable)):
         warn(remark)
     os.environ.update({name: value for name, value in app_settings.django.items()
                        if name != _STORE.variable or not flags.get("store")})
     config = Config(flags)
     return Config(
-        {**flags, **{name: value for name, value in app_settings.app.items() if config.get(name) is None}}), True
+        {**flags, **{name: value for name, value in app_settings.app.items() if config.get(name) is None}})
 
 
 def disagreement(config: Config, of_django: str | None) -> str:
@@ -112,9 +118,11 @@ def _installed_in(package: str) -> list[str]:
     return []
 
 
-def _ask(config: Config, *, make_tables: bool) -> AppSettings:
-    app: Sequence[str] = config.get("app")
-    command = [sys.executable, "-P", "-c", _ASK, json.dumps([sys.path, app, make_tables])]
+def ask_app(config: Config, *, make_tables: bool) -> AppSettings:
+    """Read the app's settings in a subprocess. Raises UsageError."""
+    celery = config.get("celery")
+    app: Sequence[str] = [celery] if celery else config.get("app")
+    command = [sys.executable, "-P", "-c", _ASK, json.dumps([sys.path, app, make_tables, celery])]
     with subprocess.Popen(  # noqa: S603 - this interpreter, and the node's own app
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
         try:
@@ -122,22 +130,30 @@ def _ask(config: Config, *, make_tables: bool) -> AppSettings:
         finally:
             process.kill()
     found: dict[str, Any] = json.loads(line) if line else {"error": f"its process ended with {process.returncode}"}
+    if celery and found.get("kind") == InvalidArgument.__name__:
+        raise InvalidArgument(found["message"])
     if "error" in found:
         raise AppImportFailed(f"{', '.join(app)} can't be imported: {found['error']}", kind=found.get("kind", ""))
     return AppSettings(**found)
 
 
-def answer(app: Sequence[str], make_tables: bool) -> NoReturn:  # noqa: FBT001 - from a command line
+def answer(app: Sequence[str], make_tables: bool, celery: str | None) -> NoReturn:  # noqa: FBT001 - from a command line
     """Print the app's settings as one JSON line, in the subprocess. Then exit at once, despite the app's threads."""
     out = os.fdopen(os.dup(1), "w", encoding="utf-8")
     os.dup2(2, 1)  # the node's own import shows what the app prints
-    found: Mapping[str, object] = {"app": {}, "django": {}}
+    found: dict[str, object] = {"app": {}, "django": {}, "celery": {}}
     try:
-        import_app(app, ())
-        if "callboard.celery" in sys.modules:
-            found = import_module("callboard.celery.node_settings").app_settings(make_tables=make_tables)
+        import_app(() if celery else app, ())
+        if celery:
+            probe = import_module("callboard.celery_broker.probe")
+            found["app"], found["celery"] = probe.read_settings(celery)
+            if probe.set_up_django():
+                found["django"] = import_module("callboard.celery.node_settings").of_django(make_tables=make_tables)
+        elif "callboard.celery" in sys.modules:
+            found |= import_module("callboard.celery.node_settings").app_settings(make_tables=make_tables)
     except BaseException as error:  # noqa: BLE001 - from user code; the node reports it
-        found = {"error": f"{type(error).__name__}: {error}\n{traceback.format_exc()}", "kind": type(error).__name__}
+        found = {"error": f"{type(error).__name__}: {error}\n{traceback.format_exc()}", "kind": type(error).__name__,
+                 "message": str(error)}
     out.write(f"{json.dumps(found)}\n")
     out.flush()
     os._exit(0)

@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from callboard.core.body import carried, encode_body
+from callboard.core.celery_broker.messages import summary
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.definitions.options import JobOptions
 from callboard.core.error_record import encode_error
@@ -89,7 +90,11 @@ class Masks(NamedTuple):
     def mask_arguments(self, record: JobRecord, arguments: dict[str, Any]) -> set[str]:
         """Mask the arguments that were read from a job's body, in place; return the names of those that changed."""
         parts: Any = decode(record.body, array_max=FRAME_MAX_BYTES)
-        changed = {"args"} if self._mask_task(record.name, parts, arguments) else set[str]()
+        changed = set[str]()
+        if self._mask_task(record.name, parts, arguments):
+            changed = arguments.keys() & {"celery", "preview"}
+            if isinstance(args := arguments.get("args"), list) and MASK in args:
+                changed.add("args")
         for name, value in arguments.items():
             if self.mask_in(one := {name: value}):
                 arguments[name] = one[name]
@@ -120,12 +125,22 @@ class Masks(NamedTuple):
         match arguments, parts:
             case {"args": args, "task": str(task)}, _ if job == "admin:celery":
                 return self._mask_args(task, args)
+            case {"celery": {"headers": {"task": _}, "properties": _}}, _:
+                return self._mask_message(job, arguments, parts.get("p"))
             case {"args": args, "kwargs": _, "more": dict(more)}, _:  # in a chain, the last result comes first
                 return self._mask_args(job, args, parts.get("p"), int(more.get("takes") is not None))
             case {"args": args}, {"h": {"task-backend": _}}:
                 return self._mask_args(job, args, parts.get("p"))
             case _:
                 return False
+
+    def _mask_message(self, job: str, arguments: dict[str, Any], names: Any) -> bool:
+        """Mask a task of the package celery. Of its message, only what can't repeat the arguments stays."""
+        arguments["celery"] = summary(arguments["celery"])
+        call = arguments.get("preview") or arguments
+        if isinstance(call, dict):
+            self._mask_args(job, call.get("args"), names)
+        return True
 
     def _mask_signature(self, value: Any) -> bool:
         """Mask a Celery signature (a link, the body of a chord), or the items of a map, starmap or chunks."""

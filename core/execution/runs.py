@@ -26,6 +26,10 @@ class EndKind(IntEnum):
     ASLEEP = 10  # it sleeps, or waits for an event or another job
 
 
+class Discard(Exception):
+    """Raised by a job that finds that it was revoked. It ends as cancelled."""
+
+
 class RunEnd(NamedTuple):
     """The end of one execution.
 

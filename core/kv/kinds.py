@@ -60,10 +60,15 @@ STATE: Final = "state"
 INBOX: Final = "inbox"
 MAIL: Final = "mail"
 """See `core/durable/inbox.py`. Those of a serial key have no job as their list, and the leader deletes them."""
-OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO, STATE, MAIL)
+CELERY_RESULT: Final = "celery_result"
+CELERY_CHORD: Final = "celery_chord"
+CELERY_NODE: Final = "celery_node"
+"""See `core/celery_broker/`."""
+OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO, STATE, MAIL, CELERY_RESULT, CELERY_CHORD)
 """Kinds whose data `JobStore.apply_changes` encrypts if there is a payload key."""
 CHANGE_TTL_MS: Final = 7 * 86_400_000
 _HOUR_MS: Final = 3_600_000
+CELERY_REVOKED_TTL_MS: Final = 3 * _HOUR_MS  # as on Celery's workers
 
 KINDS: Final = {
     PROGRESS: Kind(Owner.JOB, End.WITH_JOB),
@@ -113,6 +118,12 @@ KINDS: Final = {
     "change": Kind(Owner.CLUSTER, End.AGE, CHANGE_TTL_MS),
     "cron": Kind(Owner.CLUSTER, End.OPERATOR),
     "revoked": Kind(Owner.CLUSTER, End.OPERATOR),
+    CELERY_RESULT: Kind(Owner.JOB, End.AGE, _HOUR_MS),  # the pruner deletes most sooner, a few at a time
+    CELERY_CHORD: Kind(Owner.JOB, End.AGE, 0),
+    "celery_revoked": Kind(Owner.JOB, End.AGE, CELERY_REVOKED_TTL_MS),
+    CELERY_NODE: Kind(Owner.NODE, End.REPLACED),
+    "celery_catalog": Kind(Owner.CLUSTER, End.REPLACED),
+    "celery_beat": Kind(Owner.CLUSTER, End.REPLACED),
     "file_owners": Kind(Owner.CLUSTER, End.REPLACED),
     "migration": Kind(Owner.CLUSTER, End.AFTER_USE),
 }

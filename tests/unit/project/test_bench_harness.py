@@ -214,7 +214,7 @@ def test_latency_delays_a_round_trip():
 
 def test_the_places_and_the_scripts_are_all_of_a_run():
     parts = ["@redis", "@redis-everysec", "@sqlite", "@postgresql", "@mariadb,@mysql", "growth,leader,startup",
-             "streams,backlogs,keys,sleepers,api"]
+             "streams,backlogs,keys,sleepers,api,celery_broker"]
     assert sorted(name for part in parts for name in contenders.chosen(part)) == sorted(contenders.chosen(""))
     assert contenders.chosen("rq,redis-thread") == [goals.THREAD, "rq"]
 

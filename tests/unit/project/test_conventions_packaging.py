@@ -55,7 +55,7 @@ def test_the_lowest_versions_are_those_that_are_tested(setup_cfg: configparser.C
               for line in lines.split()]
     for line in [*setup_cfg["options"]["install_requires"].split(), *extras]:
         wanted = Requirement(line)
-        locked = pins("windows") if wanted.marker else pins("agents") | pins("lowest")
+        locked = pins("windows") if wanted.marker else pins("broker-oldest") | pins("agents") | pins("lowest")
         (bound,) = [one.version for one in wanted.specifier if one.operator == ">="]
         assert Version(locked[wanted.name.lower()]) == Version(bound), f"{line}: `make lock`, then `make lowest`"
 

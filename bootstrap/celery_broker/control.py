@@ -1,0 +1,255 @@
+"""`app.control` and `inspect()`. The calling process carries out each command on the store, so none is ever missed."""
+
+from __future__ import annotations
+
+import logging
+import time
+from contextlib import suppress
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, Final
+
+from celery import states
+from celery.backends.base import DisabledBackend
+from celery.utils.functional import maybe_list
+from celery.utils.time import rate
+from kombu.matcher import match
+
+from callboard.celery_broker.apps import local_app
+from callboard.celery_broker.options import hostname_of
+from callboard.celery_broker.publisher import Publisher
+from callboard.control.commands import carry_out
+from callboard.control.discovery import living
+from callboard.core.body import read_body
+from callboard.core.celery_broker import catalog, revoked
+from callboard.core.celery_broker.messages import message_of
+from callboard.core.celery_broker.names import escape, job_id_of, unescape
+from callboard.core.errors import InvalidArgument, NotFound
+from callboard.core.kv.values import Change, Move
+from callboard.core.lifecycle import HELD, LIVE, Event
+from callboard.core.messages import PurgeQueue
+from callboard.core.records import CancelResult, JobState
+from callboard.core.storage import tags
+from callboard.reads.jobs import scan_newest
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from callboard.core.celery_broker.messages import Message
+    from callboard.core.records import JobRecord, SessionView
+    from callboard.queue import Queue
+
+    Task = tuple[JobRecord, Message]
+    Reply = Callable[[SessionView, dict[str, Any]], object]
+
+_LOG: Final = logging.getLogger("callboard.celery_broker")
+_PAGE: Final = 500
+_COMMANDS: Final = ("ping", "stats", "clock", "active", "reserved", "scheduled", "query_task", "revoked", "revoke",
+                    "terminate", "revoke_by_stamped_headers", "rate_limit")
+_FACTS: Final = ("registered", "active_queues")
+_INSTEAD: Final = {
+    "add_consumer": "start a node with --queue, or use `callboard resume`",
+    "cancel_consumer": "use `callboard pause`",
+    "shutdown": "stop the nodes, or use `callboard drain`",
+    "time_limit": "set it on the task, or with apply_async",
+    "hello": "run `callboard node --celery APP` in place of `celery worker`",
+    **dict.fromkeys(("conf", "report"), "nodes store no settings, which may hold secrets; use `celery report`"),
+    **dict.fromkeys(("pool_grow", "pool_shrink", "autoscale"), "use `callboard scale`"),
+}
+
+
+def answer(queue: Queue, command: dict[str, Any]) -> list[dict[str, object]]:
+    """Carry out a command, and return each addressed node's reply if it asks for one. Raises InvalidArgument."""
+    method, commands = command["method"], Commands(queue)
+    if method not in (*_COMMANDS, *_FACTS):
+        if not command.get("reply_to") and any(method in facts.get("commands", ()) for _, facts in commands.nodes):
+            # Its sender goes on whether or not a worker listens, and must not fail here.
+            _LOG.warning("the app's remote control command %s is not supported on callboard: no node runs it", method)
+            return []
+        instead = _INSTEAD.get(method, f"there are {', '.join((*_COMMANDS, *_FACTS))}")
+        raise InvalidArgument(f"the remote control command {method} is not supported on callboard: {instead}")
+    if method == "rate_limit" and command.get("destination"):
+        raise InvalidArgument("a rate limit holds for all nodes together: leave out the destination")
+    reply = getattr(commands, method)(**command["arguments"]) if method in _COMMANDS else partial(_fact, method)
+    if not command.get("reply_to"):
+        return []
+    return [{name: reply(view, facts)} for view, facts in commands.nodes
+            if _is_addressed(name := hostname_of(view.info.node), command)]
+
+
+def purge(queue: Queue, name: str) -> int:
+    """Delete the jobs that wait in a queue, and return their number."""
+    try:
+        return carry_out(queue.store, PurgeQueue(escape(name)), sleep=time.sleep).count
+    except NotFound:  # nothing was ever sent to it
+        return 0
+
+
+def _is_addressed(name: str, command: dict[str, Any]) -> bool:
+    if command.get("destination"):
+        return name in command["destination"]
+    return not command.get("pattern") or bool(match(name, command["pattern"], command.get("matcher")))
+
+
+def _fact(name: str, _view: SessionView, facts: dict[str, Any]) -> object:
+    return facts.get(name)
+
+
+def _same(reply: object) -> Reply:
+    return lambda *_: reply
+
+
+class Commands:
+    """The commands, with Celery's names and arguments. Each returns a function from a node to its reply."""
+
+    def __init__(self, queue: Queue) -> None:
+        """Work on this queue's store."""
+        self._queue, self._store = queue, queue.store
+
+    @cached_property
+    def nodes(self) -> list[tuple[SessionView, dict[str, Any]]]:
+        """The live nodes that run a Celery app."""
+        views = {view.info.node: view for view in living(self._store)}
+        return [(views[node], facts) for node, facts in sorted(catalog.read_nodes(self._store, list(views)).items())]
+
+    def ping(self, **_: Any) -> Reply:
+        """Confirm that a node's session is live."""
+        return _same({"ok": "pong"})
+
+    def clock(self, **_: Any) -> Reply:
+        """Return the number of a node's heartbeats."""
+        return lambda view, _: {"clock": view.counter}
+
+    def stats(self, **_: Any) -> Reply:
+        """Describe a node. It counts no tasks by name, so `total` is empty."""
+        now_ms = self._store.store_now_ms()
+        return lambda view, _: {
+            "pid": view.info.pid, "uptime": (now_ms - view.info.started_ms) // 1000, "clock": str(view.counter),
+            "total": {}, "broker": {"transport": "callboard"},
+            "prefetch_count": sum(pool.report.capacity for pool in view.pools),
+            "pool": {"implementation": "callboard", "max-concurrency": sum(pool.report.slots for pool in view.pools)}}
+
+    def active(self, *, safe: bool = False, **_: Any) -> Reply:
+        """List the tasks that have started."""
+        tasks = [task for task in self._in_states(JobState.RUNNING) if _state_of(task[0]) == "active"]
+        return lambda view, _: [_info(view, *task, safe=safe) for task in self._of_node(view, tasks)]
+
+    def reserved(self, *, safe: bool = False, **_: Any) -> Reply:
+        """List the tasks that a node has prefetched."""
+        tasks = [task for task in self._in_states(JobState.RUNNING, JobState.ASSIGNED)
+                 if _state_of(task[0]) == "reserved"]
+        return lambda view, _: [_info(view, *task, safe=safe) for task in self._of_node(view, tasks)]
+
+    def scheduled(self, *, safe: bool = False, **_: Any) -> Reply:
+        """List the tasks that wait for their ETA."""
+        tasks = [task for task in self._in_states(JobState.DELAYED, JobState.WAITING) if task[1].headers["eta"]]
+        return lambda view, _: [{"eta": message.headers["eta"], "priority": message.properties.get("priority"),
+                                 "request": _info(view, job, message, safe=safe)}
+                                for job, message in self._of_node(view, tasks)]
+
+    def query_task(self, ids: Any, **_: Any) -> Reply:
+        """Describe the tasks with these ids that have not ended."""
+        tasks = [task for task_id in maybe_list(ids) for task in self._with_id(task_id)]
+        return lambda view, _: {message.task_id: [_state_of(job), _info(view, job, message, safe=False)]
+                                for job, message in self._of_node(view, tasks)}
+
+    def revoked(self, **_: Any) -> Reply:
+        """List the revoked ids."""
+        (known := revoked.Revoked()).refresh(self._store)
+        return _same([unescape(one) for one in known.job_ids()])
+
+    def revoke(self, task_id: Any, *, terminate: bool = False, **_: Any) -> Reply:
+        """Keep tasks from starting and, with `terminate`, stop those that run."""
+        ids = [str(one) for one in maybe_list(task_id) or ()]
+        revoked.revoke(self._store, map(job_id_of, ids))
+        for one in ids:
+            tasks = self._with_id(one)
+            for task in tasks:
+                self._cancel(*task, terminate=terminate)
+            if terminate or all(_state_of(job) != "active" for job, _ in tasks):
+                _mark_revoked(one, tasks[0][1].task if tasks else "")
+        return _same({"ok": f"tasks {', '.join(ids)} flagged as revoked"})
+
+    def terminate(self, task_id: Any, **_: Any) -> Reply:
+        """Revoke tasks, including those that run."""
+        return self.revoke(task_id, terminate=True)
+
+    def revoke_by_stamped_headers(self, headers: Any, *, terminate: bool = False, **_: Any) -> Reply:
+        """Revoke the tasks that have one of these stamps."""
+        stamps = dict(one.split("=", 1) for one in headers) if isinstance(headers, list) else headers
+        revoked.revoke(self._store, keys := set(revoked.stamp_keys(stamps)))
+        # A delayed task may outlast the revocation.
+        for job, message in self._in_states(JobState.DELAYED, JobState.WAITING, JobState.RUNNING):
+            if not keys.isdisjoint(revoked.keys_of(message)):
+                self._cancel(job, message, terminate=terminate)
+        return _same({"ok": f"headers {stamps} flagged as revoked"})
+
+    def rate_limit(self, task_name: str, rate_limit: Any, **_: Any) -> Reply:
+        """Change a task's rate limit until a node starts."""
+        if (options := catalog.read_options(self._store, [task_name]).get(task_name)) is None:
+            raise InvalidArgument(f"no node has a task named {task_name!r}")
+        with suppress(ValueError, KeyError):
+            if (per_s := float(rate(rate_limit))) >= 0:
+                catalog.write_options(self._store, {task_name: options._replace(rate=per_s)})
+                return _same({"ok": "new rate limit set successfully"})
+        raise InvalidArgument(f"{rate_limit!r} is not a rate limit: write it as in '10/s', '100/m' or '5/h'")
+
+    def _cancel(self, job: JobRecord, message: Message, *, terminate: bool) -> None:
+        """Cancel a job, and have a node report that: only there are the task's backend, chord and signals."""
+        if self._store.apply_changes([Change(moves=[Move(job.id, Event.CANCEL, needed=True)])], durable=True).done[0]:
+            how = "revoked"
+        elif terminate and self._queue.cancel(job.id) is not CancelResult.TOO_LATE:
+            how = "terminated"
+        else:
+            return
+        notice = message.with_properties(delivery_tag=f"revoked {message.delivery_tag}")._replace(revoked=how)
+        Publisher(self._store).publish(unescape(job.queue), notice, catalog.TaskOptions(at_most_once=False))
+
+    def _with_id(self, task_id: str) -> list[Task]:
+        later, _ = tags.read(self._store, first := job_id_of(task_id), tags.Mark(), _PAGE)
+        return list(_live_tasks(self._store.records(list({first, *later}))))
+
+    def _in_states(self, *wanted: JobState) -> list[Task]:
+        return [task for state in wanted for page, _ in scan_newest(self._store, state, None, _PAGE, None)
+                for task in _live_tasks(page)]
+
+    def _of_node(self, view: SessionView, tasks: Iterable[Task]) -> list[Task]:
+        """Return a node's tasks. One that no node holds counts for the first that serves its queue."""
+        first = {share.queue: one.info.node for one, _ in reversed(self.nodes)
+                 for pool in one.pools for share in pool.report.queues}
+        return [(job, message) for job, message in tasks
+                if view.info.node == (job.node if job.state in HELD else first.get(job.queue))]
+
+
+def _live_tasks(jobs: Iterable[JobRecord]) -> Iterator[Task]:
+    for job in jobs:
+        if job.state in LIVE and (message := message_of(job)) is not None and not message.revoked:
+            yield job, message
+
+
+def _mark_revoked(task_id: str, task: str) -> None:
+    """Store the state REVOKED now, since it may be long until a node has a free slot."""
+    app = local_app(task)
+    if app is not None and not isinstance(app.backend, DisabledBackend) and (
+            app.backend.get_state(task_id) in (states.PENDING, states.RETRY)):
+        app.backend.mark_as_revoked(task_id, "revoked")
+
+
+def _state_of(job: JobRecord) -> str:
+    if job.state is JobState.RUNNING and job.started_ms is not None:
+        return "active"
+    if job.state in HELD:
+        return "reserved"
+    return "scheduled" if job.state is JobState.DELAYED else "ready"
+
+
+def _info(view: SessionView, job: JobRecord, message: Message, *, safe: bool) -> dict[str, Any]:
+    """Describe a task as `Request.info` does. Arguments that are not JSON are never decoded."""
+    plain = {} if safe else read_body(job.body).arguments
+    headers, is_active = message.headers, _state_of(job) == "active"
+    return {
+        "id": message.task_id, "name": headers["shadow"] or message.task, "type": message.task,
+        "args": plain.get("args", headers["argsrepr"]), "kwargs": plain.get("kwargs", headers["kwargsrepr"]),
+        "hostname": hostname_of(view.info.node), "worker_pid": None, "acknowledged": is_active and job.at_most_once,
+        "time_start": job.started_ms / 1000 if is_active and job.started_ms else None,
+        "delivery_info": {"priority": message.properties.get("priority"), "redelivered": job.losses > 0,
+                          **message.properties.get("delivery_info", {})}}

@@ -1,0 +1,63 @@
+"""All uses of Celery's private names, except for the methods that a transport or a backend is meant to override."""
+# ruff: noqa: SLF001
+
+from __future__ import annotations
+
+from typing import Any
+
+from celery import _state
+from celery.app import trace
+from celery.worker import request as worker_request
+from celery.worker import state as worker_state
+from kombu import pools
+
+
+def known_apps() -> list[Any]:
+    """Return this process's configured apps, the current one first."""
+    current = _state._tls.current_app or _state.default_app
+    return sorted((app for app in list(_state._apps) if app.configured), key=lambda app: app is not current)
+
+
+def find_task(app: Any, name: str) -> Any:
+    """Return a task or None, without finalizing the app."""
+    return app._tasks.get(name)
+
+
+def reset_after_fork(app: Any) -> None:
+    """Drop inherited connections, and forbid waiting for results in a task, as Celery's pool does."""
+    app._after_fork()
+    vars(app.control.mailbox).pop("producer_pool", None)
+    pools.reset()
+    _state._set_task_join_will_block(True)  # noqa: FBT003 - its only argument
+    worker_request.__optimize__()
+
+
+def install_tracer(task: Any, hostname: str) -> None:
+    """Build a task's tracer, through the name that Sentry and others patch."""
+    task.__trace__ = trace.build_tracer(task.name, task, task.app.loader, hostname, app=task.app)
+
+
+def announce_revoked(request: Any, signal_number: int | None = None) -> None:
+    """Store the state REVOKED, count it for a chord, and send `task_revoked`. A signal means that it was running."""
+    is_terminated = signal_number is not None
+    request._announce_revoked("terminated" if is_terminated else "revoked", is_terminated, signal_number, expired=False)
+
+
+def context_of(request: Any) -> Any:
+    """Return a worker's request as backends take it."""
+    return request._context
+
+
+def forget_request(request: Any) -> None:
+    """Remove a request from the worker's lists."""
+    worker_state.task_ready(request)
+
+
+def result_meta(backend: Any, result: Any, state: str, traceback: Any, request: Any) -> dict[str, Any]:
+    """Return the record of a result."""
+    return dict(backend._get_result_meta(result=result, state=state, traceback=traceback, request=request))
+
+
+def cache_result(result: Any, meta: dict[str, Any]) -> None:
+    """Give an `AsyncResult` its final record."""
+    result._maybe_set_cache(meta)

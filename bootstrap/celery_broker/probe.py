@@ -1,0 +1,42 @@
+"""Node settings from a Celery app. A subprocess reads them, since a node's own process never imports the app."""
+
+from __future__ import annotations
+
+import os
+import sys
+from importlib import import_module
+from typing import Final
+
+from callboard.celery_broker.apps import check_supported, load_app
+from callboard.core.celery_broker.names import escape
+
+_KIB_PER_MIB: Final = 1024
+
+
+def read_settings(name: str) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the node settings that follow from an app's, and facts about the app. Raises InvalidArgument."""
+    app = load_app(name)
+    check_supported(app)
+    conf = app.conf
+    slots = int(conf.worker_concurrency) if str(conf.worker_concurrency).isdecimal() else 0
+    slots = 1 if conf.worker_pool == "solo" else slots or os.cpu_count() or 1
+    settings = {"queues": f"{','.join(f'{escape(queue)}=1' for queue in app.amqp.queues)}:{slots}"}
+    if conf.worker_pool == "threads":
+        settings["executor"] = "thread"
+    if conf.worker_max_tasks_per_child:
+        settings["recycle_jobs"] = str(conf.worker_max_tasks_per_child)
+    if conf.worker_max_memory_per_child:
+        settings["recycle_rss_mb"] = str(max(1, int(conf.worker_max_memory_per_child) // _KIB_PER_MIB))
+    module = name.partition(":")[0]
+    return settings, {"name": app.main or "celery", "pool": str(conf.worker_pool),
+                      "module": module if module in sys.modules else module.rpartition(".")[0]}
+
+
+def set_up_django() -> bool:
+    """Set up a Django project that names its store by `callboard.django`. Return False if there is none."""
+    if not os.environ.get("DJANGO_SETTINGS_MODULE") or "django" not in sys.modules:
+        return False
+    if not any(name.startswith("callboard.django") for name in import_module("django.conf").settings.INSTALLED_APPS):
+        return False
+    import_module("django").setup()
+    return True

@@ -1,0 +1,75 @@
+"""The app module of `callboard node --celery`: importing it builds Celery's worker, which is never started."""
+
+from __future__ import annotations
+
+import json
+import os
+from typing import Final
+
+from celery import signals
+from celery.utils.collections import AttributeDict
+from celery.worker import control
+
+from callboard.celery_broker import apps, internals
+from callboard.celery_broker.options import NodeOptions, hostname_of
+from callboard.celery_broker.pool import Process, TaskJob, define_job
+from callboard.connections import default_queue
+from callboard.core.celery_broker import catalog
+from callboard.core.celery_broker.names import escape
+from callboard.core.definitions.hooks import on_child_start, on_child_stop, on_node_start
+
+_options: Final = NodeOptions.inherited()
+_app: Final = apps.load_app(_options.app)
+_tasks: Final[dict[str, catalog.TaskOptions]] = {}
+_worker: Final = _app.Worker(
+    hostname=hostname_of(_options.node), pool_cls="prefork", concurrency=_options.slots, use_eventloop=False,
+    queues=[name for name in _options.queues if name in _app.amqp.queues or _app.conf.task_create_missing_queues],
+    loglevel=_options.log_level.upper(), quiet=True, without_gossip=True, without_mingle=True)
+signals.celeryd_after_setup.send(sender=_worker.hostname, instance=_worker, conf=_app.conf)
+
+
+def _define_jobs() -> None:
+    for name, task in _app.tasks.items():
+        if name not in _tasks:
+            _tasks[name] = apps.options_of(task, reruns_all=_options.reruns_all, high_first=_options.high_first)
+            define_job(escape(name), task, _tasks[name])
+
+
+@on_node_start
+def start_worker() -> None:
+    """Define the jobs. Once for each node, publish them and send `worker_ready`."""
+    apps.check_supported(_app)
+    if _options.beat:
+        apps.check_scheduler(_options.scheduler or _app.conf.beat_scheduler)
+    _define_jobs()
+    consumer = _worker.consumer
+    with default_queue() as queue:
+        consumer.connection = _app.connection_for_read()
+        consumer.task_consumer = _app.amqp.TaskConsumer(consumer.connection, auto_declare=False)
+        state = AttributeDict(app=_app, consumer=consumer)
+        facts = {"registered": control.registered(state), "active_queues": control.active_queues(state),
+                 "commands": apps.own_commands(),
+                 "warnings": [*apps.without_effect(_app, high_first=_options.high_first)]}
+        plain = json.loads(json.dumps(facts, default=repr))
+        if catalog.register_node(queue.store, _options.node, _options.started_ms, plain):
+            catalog.write_options(queue.store, _tasks)
+            catalog.write_bindings(queue.store, apps.bindings_of(_app))
+            signals.worker_ready.send(sender=consumer)
+
+
+@on_child_start
+def start_process() -> None:
+    """Prepare a worker process as Celery's pool does."""
+    _define_jobs()
+    internals.reset_after_fork(_app)
+    _app.loader.init_worker_process()
+    signals.worker_process_init.send(sender=_worker.hostname)
+    for task in _app.tasks.values():
+        internals.install_tracer(task, _worker.hostname)
+    TaskJob.process = Process(_worker)
+
+
+@on_child_stop
+def stop_process() -> None:
+    """Send `worker_process_shutdown`."""
+    signals.worker_process_shutdown.send(sender=_worker.hostname, pid=os.getpid(), exitcode=0)

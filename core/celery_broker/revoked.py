@@ -1,0 +1,72 @@
+"""Revoked task ids and stamps. They stop tasks that no cancel reaches: prefetched ones, and those not yet sent."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.celery_broker.names import digest, job_id_of
+from callboard.core.kv.kinds import CELERY_REVOKED_TTL_MS
+from callboard.core.kv.values import Change, InList, Put
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from callboard.core.celery_broker.messages import Message
+    from callboard.core.kv.store import KvStore
+
+REVOKED: Final = "celery_revoked"
+_PAGE: Final = 5_000
+_WRITE_MAX: Final = 500
+_COMMIT_MAX_MS: Final = 5_000
+"""An entry may appear this long after the time in its position."""
+
+
+def stamp_keys(stamps: Mapping[str, Any]) -> list[str]:
+    """Return a key for each value of these stamped headers."""
+    return [f"stamp {digest(repr((header, value)))}" for header, values in stamps.items()
+            for value in (values if isinstance(values, list | tuple) else [values])]
+
+
+def keys_of(message: Message) -> list[str]:
+    """Return the keys by which a message can be revoked."""
+    return [job_id_of(message.task_id), *stamp_keys(message.headers.get("stamps") or {})]
+
+
+def revoke(store: KvStore, keys: Iterable[str]) -> None:
+    """Record these keys as revoked, durably."""
+    puts = [Put(REVOKED, key, b"", from_now=True) for key in keys]
+    for start in range(0, len(puts), _WRITE_MAX):
+        store.apply_changes([Change(puts[start:start + _WRITE_MAX])], durable=True)
+
+
+class Revoked:
+    """A copy of the revoked keys, which reads only what is new."""
+
+    def __init__(self) -> None:
+        """Start empty."""
+        self._revoked_ms: dict[str, int] = {}
+        self._read_ms = 0
+
+    def __contains__(self, message: Message) -> bool:
+        return bool(self._revoked_ms) and any(key in self._revoked_ms for key in keys_of(message))
+
+    def job_ids(self) -> list[str]:
+        """Return the keys that are ids."""
+        return [key for key in self._revoked_ms if not key.startswith("stamp ")]
+
+    def refresh(self, store: KvStore) -> None:
+        """Read new entries, and forget old ones."""
+        first_ms, known = self._read_ms - _COMMIT_MAX_MS, self._revoked_ms
+        while True:
+            found = store.read_entries([InList(REVOKED, limit=_PAGE, first=first_ms)])
+            (page,) = found.entries
+            for entry in page:
+                if known.get(entry.id) != entry.place:
+                    known.pop(entry.id, None)  # keeps the oldest in front
+                    known[entry.id] = entry.place
+            if len(page) < _PAGE:
+                break
+            first_ms = max(page[-1].place, first_ms + 1)
+        self._read_ms = found.now_ms
+        while known and known[oldest := next(iter(known))] < found.now_ms - CELERY_REVOKED_TTL_MS:
+            del known[oldest]

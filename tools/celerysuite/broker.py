@@ -1,0 +1,57 @@
+"""Runs Celery's test_tasks.py and test_canvas.py with the package celery on a node: `tools/celery-broker-suite`.
+
+The tests get one edit: those that skip themselves unless the result backend is Redis run on ours too. They write to a
+Redis of their own; the store is SQLite, or with `--on-redis` that Redis. No test is run twice. The exit code is 1 if a
+test does not pass, and broker-exceptions.txt does not list it.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Final
+
+import pinned
+from run import HERE, SUITES, fetched, free_port, running
+from servers import packages, redisserver
+
+_ONLY_REDIS: Final = re.compile(r"""(result_backend\.startswith\(\(?)["']redis["']""")
+
+
+def main(arguments: list[str]) -> int:
+    """Return the exit code."""
+    given = bool(arguments) and (Path(arguments[0]) / "t" / "integration").is_dir()
+    source, port = Path(arguments.pop(0)) if given else fetched(), free_port()
+    log = HERE.parents[1] / "build" / "celery-broker-suite-node.log"
+    with tempfile.TemporaryDirectory(prefix="celery-suite-") as name:
+        folder = Path(name)
+        shutil.copytree(source / "t", folder / "t")
+        files = [folder / "t" / "integration" / f"test_{suite}.py" for suite in SUITES]
+        for file in files:
+            file.write_text(_ONLY_REDIS.sub(r'\1"callboard"', file.read_text("utf-8")), "utf-8")
+        (folder / "pytest.ini").write_text(
+            "[pytest]\npython_classes = test_*\ntimeout = 90\nmarkers =\n flaky\n amqp\n")
+        store = f"redis://127.0.0.1:{port}/1" if "--on-redis" in arguments else f"sqlite:///{folder}/callboard.db"
+        env = {key: value for key, value in os.environ.items() if not key.startswith(("CALLBOARD_", "CELERY_"))} | {
+            "CALLBOARD_STORE": store, "REDIS_HOST": "127.0.0.1", "REDIS_PORT": str(port),
+            "TEST_BROKER": "callboard://", "TEST_BACKEND": "callboard://", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+            "PYTHONPATH": os.pathsep.join((name, str(HERE), pinned.packages("broker")))}
+        programs = packages.find(redisserver.RECIPE)
+        redis = [programs["redis-server"], "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+        node = [sys.executable, "-m", "callboard", "node", "--celery", "broker_suite_app"]
+        with running(redis, folder, programs.environment(), folder / "redis.log"), running(node, folder, env, log):
+            code = subprocess.run(  # noqa: S603 - the caller's own arguments
+                [sys.executable, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "-p", "pytest_timeout",
+                 "-p", "celery.contrib.pytest", "-p", "broker_plugin", *files,
+                 *(one for one in arguments if one != "--on-redis")], cwd=folder, env=env, check=False).returncode
+    sys.stdout.write(f"The node's log is {log}\n")
+    return code
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,59 @@
+"""A plugin of pytest: puts the node in place of Celery's test worker, and accounts for each test."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, Final
+
+import pytest
+from celery.contrib.testing import manager, worker
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
+
+_LINES: Final = Path(__file__).with_name("broker-exceptions.txt").read_text("utf-8").splitlines()
+_EXCEPTIONS: Final = dict(line.split(maxsplit=1) for line in _LINES if line and not line.startswith("#"))
+_passed: Final[dict[str, bool]] = {}
+
+
+@contextmanager
+def _node(app: Any, **_: Any) -> Generator[SimpleNamespace]:
+    app.send_task("celery.ping").get(timeout=60)
+    yield SimpleNamespace(app=app, hostname=next(iter(app.control.ping()[0])))
+
+
+worker.start_worker = _node
+manager.Manager.wait_until_idle = lambda _: None  # it purges the queue, and waits for a second after each test
+
+
+def _reason(node_id: str) -> str | None:
+    name = node_id.partition("::")[2]
+    return _EXCEPTIONS.get(name) or _EXCEPTIONS.get(name.partition("[")[0])
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Skip what is listed."""
+    for item in items:
+        if reason := _reason(item.nodeid):
+            item.add_marker(pytest.mark.skip(reason=reason))
+
+
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    """Count a test as passed only if all its phases and subtests have."""
+    _passed[report.nodeid] = _passed.get(report.nodeid, True) and report.passed
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    """Fail also for a skip or an expected failure that is not listed."""
+    if not all(has_passed or _reason(name) for name, has_passed in _passed.items()):
+        session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+
+def pytest_unconfigure(config: pytest.Config) -> None:
+    """List each test that has not passed."""
+    write = config.get_terminal_writer().line
+    for name in (name for name, has_passed in _passed.items() if not has_passed):
+        write(f"{name.partition('::')[2]}: {_reason(name) or 'NOT LISTED'}")
+    write(f"{sum(_passed.values())} of {len(_passed)} pass")
