@@ -88,6 +88,7 @@ class Parts:
         meters: Each Worker's metrics; they survive its restarts.
         ahead_ms: A one-item list with the store clock's lead over CLOCK_BOOTTIME, for metrics.
         scraped_s: A one-item list with the time of the last metrics scrape, by CLOCK_BOOTTIME.
+        registered_s: A one-item list with the start of the last successful registration, by CLOCK_BOOTTIME.
         serving: A one-item list, true while the node has a session and the store is available.
         known_jobs: The app's job names and the node's payload key fingerprints (`core/storage/payload_keys.py`).
             Filled before any actor starts.
@@ -122,6 +123,7 @@ class Parts:
     metered: bool = False
     ahead_ms: list[float] = field(default_factory=lambda: [0.0])
     scraped_s: list[float] = field(default_factory=lambda: [-math.inf])
+    registered_s: list[float] = field(default_factory=lambda: [-math.inf])
     serving: list[bool] = field(default_factory=lambda: [False])
     known_jobs: list[str] = field(default_factory=list[str])
 

@@ -39,6 +39,8 @@ NUDGE_S: Final = 0.05
 """Minimum interval between nudges. One covers all earlier admin commands."""
 CHECK_EVERY: Final = 3
 """Interval between checks of whether this node is an election candidate, in session TTLs."""
+QUIET_EVERY: Final = 30
+"""That interval while the store's own cluster reports no change."""
 
 
 class ForeignLeaderWatch:
@@ -107,6 +109,8 @@ class ClusterActor(Actor):
         self._nudged_s = -math.inf
         self._watch: Subscription | None = None
         self._candidate = election.Candidate()
+        self._term: Term | None = None
+        self._read_term_at_s = self._read_members_at_s = -math.inf
 
     @handles(Begin)
     def begin(self, _message: Begin) -> None:
@@ -118,9 +122,14 @@ class ClusterActor(Actor):
         self._post.due()
         if self.parts.config.place_option:
             self._foreign_leader = ForeignLeaderWatch(self.parts, lambda: self.io_thread("cluster-rivals"), self.emit)
-        self._watch = self.parts.cluster.watch(self.callback_for(ELECTOR, ClusterChanged()))
+        if self.parts.config.lead:
+            self._watch = self.parts.cluster.watch(self._changed)
         self.emit("cluster.connected", backend=self.parts.cluster.characteristics.name,
                   cluster_id=self.parts.cluster.cluster_id)
+
+    def _changed(self) -> None:
+        self._read_term_at_s = self._read_members_at_s = -math.inf
+        self.tell(ELECTOR, ClusterChanged())
 
     @handles(Campaign)
     def campaign(self, message: Campaign) -> None:
@@ -157,18 +166,29 @@ class ClusterActor(Actor):
 
     def _leader(self) -> Term | None:
         """Return the current term. If its leader is provably dead, resign on its behalf."""
-        term = self.parts.cluster.leader()
+        term = self._read_term()
         if term is None or not self.parts.has_ended(term.owner):
             return term
+        self._term = None
         self.parts.cluster.resign(term)
         self.emit("cluster.dead_leader", term=term.number)
         return None
 
+    def _read_term(self) -> Term | None:
+        """Return the current term. The store's own cluster reports a term's end, so a known one needs no read."""
+        config = self.parts.config
+        is_known = self._term is not None and self.parts.serving[0] and self.now() < self._read_term_at_s
+        if not (config.cluster_in_store and is_known):
+            self._term, self._read_term_at_s = None, self.now() + CHECK_EVERY * config.session_ttl_s
+            self._term = self.parts.cluster.leader()
+        return self._term
+
     def _check_candidacy(self) -> None:
         """Recheck this node's candidacy, if due. It stays unchanged if the backend is unavailable."""
         config, now_s = self.parts.config, self.now()
-        if now_s < self._candidate.check_at_s:
+        if now_s < self._candidate.check_at_s or (config.cluster_in_store and now_s < self._read_members_at_s):
             return
+        self._read_members_at_s = now_s + QUIET_EVERY * config.session_ttl_s
         with suppress(QueueError):  # election and registration log the outage
             members = self.parts.cluster.nodes()
             again_s = now_s + CHECK_EVERY * config.session_ttl_s
@@ -190,8 +210,10 @@ class ClusterActor(Actor):
     def join(self, message: JoinCluster) -> None:
         """Register the node, or stay registered."""
         def call() -> None:
+            started_s = self.now()
             try:
                 self.parts.cluster.register(message.info, message.ttl_s)
+                self.parts.registered_s[0] = started_s
             except QueueError as error:
                 self.emit("cluster.register_failed", error=str(error))
 

@@ -6,6 +6,7 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
 from callboard.actors.base import CLUSTER, DISPATCHER, SUPERVISOR, WORKER, Actor, Parts, handles
+from callboard.actors.node_status import StatusWriter
 from callboard.core.cluster.election import margin_s
 from callboard.core.errors import Conflict, QueueError, SessionEnded, StoreError
 from callboard.core.leader.failure_detector import MEMBER_SHARE
@@ -48,6 +49,7 @@ class Heartbeat(Actor):
         """Start without a session."""
         super().__init__(name, parts)
         self._io: IoThread | None = None
+        self._status: StatusWriter | None = None
         self._subscription: Subscription | None = None
         self._session: SessionId | None = None
         self._opened: SessionId | None = None  # opened in the store, even if the reply is not processed yet
@@ -67,6 +69,8 @@ class Heartbeat(Actor):
     def begin(self, _message: Begin) -> None:
         """Open the session and join the cluster."""
         self._io = self.io_thread("heartbeat")
+        if self.parts.config.on_server:
+            self._status = StatusWriter(self)
         self._subscription = self.parts.store.listen("nodes", self.callback_for(self.name, BeatDue()))
         self._open()
 
@@ -217,7 +221,10 @@ class Heartbeat(Actor):
             self.parts.directory.tell_all(WORKER, Notified())
 
     def _join(self) -> None:
-        self.tell(CLUSTER, JoinCluster(self.parts.info, MEMBER_SHARE * self.parts.config.session_ttl_s))
+        if self._status is None or not self._status.renews_membership:
+            self.tell(CLUSTER, JoinCluster(self.parts.info, MEMBER_SHARE * self.parts.config.session_ttl_s))
+        if self._status is not None and self._session is not None:
+            self._status.heartbeat_sent(self._session)
 
     def _extend(self, started_s: float, held: int = 0) -> None:
         ttl_s = self.parts.config.session_ttl_s
@@ -334,3 +341,5 @@ class Heartbeat(Actor):
             self._subscription.close()
         if self._io is not None:
             self._io.close()
+        if self._status is not None:
+            self._status.close(leaves=self._closing)

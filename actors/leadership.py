@@ -7,11 +7,14 @@ from typing import TYPE_CHECKING, TypeVar, TypeVarTuple
 
 from callboard.actors.base import ELECTOR, Actor, Component, Parts, handles
 from callboard.core.errors import StaleEpoch, StoreError, TermRefused, Unavailable
-from callboard.core.messages import Progress, Trust
+from callboard.core.messages import Message, Progress, Trust
 from callboard.core.records import Epoch, Term, TermClaim
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
+
+    from callboard.actors.io_thread import IoThread
+    from callboard.core.ports import Subscription
 
 T = TypeVar("T")
 Args = TypeVarTuple("Args")
@@ -54,6 +57,51 @@ class Leadership(Actor):
         return self._epoch
 
 
+class LeaderTopics(Component):
+    """The subscriptions of a leader. On a server a follower has none, or each job would notify every node."""
+
+    def __init__(self, actor: Actor, messages: Mapping[str, Message]) -> None:
+        """Start unsubscribed. `messages` has what the actor gets for each topic."""
+        super().__init__(actor)
+        self._actor = actor
+        self._callbacks = {topic: actor.callback_for(self.name, message) for topic, message in messages.items()}
+        self._subscriptions: list[Subscription] = []
+        self._io: IoThread | None = None
+
+    def begin(self) -> None:
+        """Subscribe for good if the store is on this machine."""
+        if not self.parts.config.on_server:
+            self._subscribe()
+
+    def lead(self) -> None:
+        """Subscribe on a thread, since that waits for the server. Then make up for what was sent meanwhile."""
+        if self.parts.config.on_server:
+            self._io = self._io or self._actor.io_thread("leader-topics")
+            for call in (self._subscribe, *self._callbacks.values()):
+                self._io.run(call)
+
+    def follow(self) -> None:
+        """End the subscriptions of `lead`."""
+        if self._io is not None:
+            self._io.run(self._unsubscribe)
+
+    def close(self) -> None:
+        """End all subscriptions, and the thread."""
+        if self._io is None:
+            self._unsubscribe()
+        else:
+            self.follow()
+            self._io.close()
+
+    def _subscribe(self) -> None:
+        if not self._subscriptions:
+            self._subscriptions = [self.parts.store.listen(*one) for one in self._callbacks.items()]
+
+    def _unsubscribe(self) -> None:
+        while self._subscriptions:
+            self._subscriptions.pop().close()
+
+
 class LeaderHealth(Component):
     """The judge of whether a leader gets its work done. It reports progress, or gives up the term."""
 
@@ -62,7 +110,8 @@ class LeaderHealth(Component):
         super().__init__(actor)
         self._lost = lost
         self._reported_s = -math.inf
-        self._store_away = False
+        self._store_away = self._flaps = False
+        self._failed_s = -math.inf
         self._patient_until_s = math.inf
 
     def begin(self) -> None:
@@ -90,10 +139,11 @@ class LeaderHealth(Component):
         return None
 
     def _away(self, error: Exception) -> None:
-        if not self._store_away:
-            self._store_away = True
-            self.emit("dispatcher.store_away", error=str(error))
         ttl_s = self.parts.config.lease_ttl_s
+        if not self._store_away:
+            self._store_away, self._flaps = True, self.now() < self._failed_s + ttl_s
+            self.emit("dispatcher.store_away", error=str(error))
+        self._failed_s = self.now()
         self._patient_until_s = min(self._patient_until_s, self.now() + ttl_s)
         if self.now() > self._patient_until_s:
             # A separate cluster backend would renew the term for ever, though other nodes may reach the store.
@@ -102,6 +152,7 @@ class LeaderHealth(Component):
     def back(self) -> None:
         """Record that the store has answered."""
         self._patient_until_s = math.inf
-        if self._store_away:
+        # A full disk fails writes between reads that succeed. That is one outage, which ends after a quiet lease.
+        if self._store_away and not (self._flaps and self.now() < self._failed_s + self.parts.config.lease_ttl_s):
             self._store_away = False
             self.emit("dispatcher.store_back")

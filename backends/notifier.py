@@ -78,6 +78,10 @@ class Listeners:
         with self._lock:
             return set(self._listeners)
 
+    def has(self, topic: str) -> bool:
+        """Return whether a topic has listeners."""
+        return topic in self._listeners
+
     def call(self, *topics: str) -> None:
         """Call the listeners of these topics."""
         with self._lock:

@@ -94,6 +94,8 @@ class NodeView:
 class RunningView:
     """A running job. `pid` and `seconds` are None if its node did not answer.
 
+    On another machine, `pid` is known from the node's next heartbeat on.
+
     Attributes:
         fraction: The progress that the job last reported, from 0.0 to 1.0.
         message: The message of that report.
@@ -417,7 +419,7 @@ def _in_own_pools(queue: str, replies: Mapping[str, NodeStatus]) -> int:
 
 def _running(rows: Sequence[JobRecord], replies: Mapping[str, NodeStatus]) -> tuple[RunningView, ...]:
     """Build the views of the store's running jobs, with pid and seconds if their node reported them."""
-    details = {job_id: (pid, round(seconds, 3)) for status in replies.values()
+    details = {job_id: (pid or None, round(seconds, 3)) for status in replies.values()
                for job_id, _, _, pid, seconds in status.running}
     views: list[RunningView] = []
     for row in rows[:RUNNING_MAX]:

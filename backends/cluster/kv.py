@@ -103,6 +103,8 @@ class KvCluster(ClusterBase):
     _preposition: ClassVar[Literal["in", "on"]] = "in"
     _keeps_member: ClassVar[bool] = False
     """True if a renewal also extends the leader's membership, which saves the server a transaction."""
+    in_node_store = False
+    """Set for a node whose job store this is. Its heartbeats renew its membership, and it watches no member expire."""
 
     def __init__(self, name: str, kv: KvStore, renewals: KvStore, machine: str = "") -> None:
         """Read the cluster's id, creating the cluster if necessary.
@@ -250,7 +252,7 @@ class KvCluster(ClusterBase):
                 raise too_many_nodes()
             change = leases.registration(info.boot_id, pack_info(info), ttl_s, read.entry, read.now)
             if written := self._write(change, *over):
-                if self._keeps_member:
+                if self._keeps_member and not self.in_node_store:
                     self._kept = RenewedMembership(info, ttl_s, written.version)
                 return
         raise self._contended()
@@ -293,6 +295,9 @@ class KvCluster(ClusterBase):
 
     def poll(self) -> tuple[object, float | None]:
         """Return the snapshot that watchers compare, and the seconds until the next expiry."""
+        if self.in_node_store:
+            read = self._read(THE_TERM)
+            return leases.term_outlook(read.head, read.entry, read.now)
         read = self._read(THE_TERM, _FIRST_MEMBERS, count=MEMBER)
         first = read.entries[1]
         if len(first) < read.total and leases.tidy(MEMBER, first[-2:], read.now):  # more of them may be over

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
+import math
 import threading
+import time
 from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.backends.forks import renew_in_children
@@ -96,6 +98,7 @@ class Follower:
         self._subscribers: tuple[Following, ...] = ()
         self._watchers: tuple[Following, ...] = ()
         self._seen: object = _NOTHING
+        self._deliver_at_s = -math.inf
         self._failing: type[Exception] | None = None
 
     def subscribe(self, callback: Callable[[bytes], None], after: int) -> Following:
@@ -153,6 +156,8 @@ class Follower:
     def _run(self) -> None:
         while True:
             with self._wake:
+                if self._notified:
+                    self._deliver_at_s = -math.inf
                 self._notified = False
                 if self._closed:
                     return
@@ -164,7 +169,9 @@ class Follower:
     def _round(self) -> float:
         """Deliver new broadcasts and changes, and return the seconds until the next poll."""
         try:
-            self._deliver()
+            if time.monotonic() >= self._deliver_at_s or not self._is_listening():  # else only a lease is due
+                self._deliver()
+                self._deliver_at_s = time.monotonic() + REST_S
             wait_s = self._watch()
         except Exception as error:  # noqa: BLE001 - nobody would start the thread again; a bug is logged
             if self._failing is not type(error):

@@ -28,7 +28,7 @@ from callboard.core.storage.payload_keys import SEALED_EVENTS
 from callboard.stores import open_cluster
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from callboard.core.cluster.envelope import ClusterKeys, Envelope
     from callboard.core.messages import EventLine, OrderGiven
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from callboard.core.storage.payload_keys import KeyFingerprints
 
 EVENTS_EVERY_S: Final = 1.0
-"""The poll interval for a remote node's events. Following one costs two broadcasts a second."""
+"""The poll interval for a remote node's events."""
 TRIES: Final = 3
 
 
@@ -108,7 +108,7 @@ class BroadcastClient:
 
     def ask_each(self, boot_ids: Sequence[str], message: Message, timeout_s: float) -> dict[str, Message]:
         """Ask several nodes with one broadcast, and return the replies that came in time. Raises Unavailable."""
-        return self._ask(boot_ids, "", message, timeout_s)
+        return self._ask(boot_ids, boot_ids[0] if len(boot_ids) == 1 else "", message, timeout_s)
 
     def nudge(self, given: OrderGiven | None = None, witness: str = "") -> None:
         """Make all nodes poll the store, and the node with boot id `witness` log the command. Raises Unavailable."""
@@ -190,13 +190,14 @@ class BroadcastClient:
                 self._changed.notify_all()
 
 
-class BroadcastEvents:
+class RemoteEvents:
     """A source of a node's events, polled page by page. It has the same interface for them as `SocketClient`."""
 
-    def __init__(self, client: BroadcastClient, boot_id: str, sealing: KeyFingerprints | None = None) -> None:
-        """Prepare the source. `sealing` decrypts job output if the nodes have a payload key."""
+    def __init__(self, ask: Callable[[Message, float], Message], boot_id: str,
+                 sealing: KeyFingerprints | None = None) -> None:
+        """Prepare the source. `ask` takes a timeout. `sealing` decrypts job output if the nodes have a payload key."""
         self._sealing = sealing
-        self._client = client
+        self._ask = ask
         self._boot_id = boot_id
         self._closed = threading.Event()
 
@@ -220,7 +221,7 @@ class BroadcastEvents:
     def _page(self, asked: AskEvents) -> EventPage:
         for tries_left in reversed(range(TRIES if asked.wanted.follow else 1)):
             try:
-                answer = self._client.ask(self._boot_id, asked, ASK_S / TRIES)
+                answer = self._ask(asked, ASK_S / TRIES)
             except Unavailable:
                 if not tries_left or self._closed.is_set():
                     raise

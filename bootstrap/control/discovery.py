@@ -39,7 +39,7 @@ _seen: WeakKeyDictionary[JobStore, dict[str, int | None]] = WeakKeyDictionary()
 
 
 class Discovery(NamedTuple):
-    """The boot ids of a store's nodes, classified. Nodes in none of the sets are reached by broadcast.
+    """The boot ids of a store's nodes, classified. Nodes in none of the sets are remote.
 
     Attributes:
         ours: Nodes that serve this store and have a reachable socket.
@@ -50,6 +50,10 @@ class Discovery(NamedTuple):
     ours: frozenset[str]
     strangers: frozenset[str]
     silent: frozenset[str]
+
+    def remote(self, views: Sequence[SessionView]) -> list[SessionView]:
+        """Return those of these nodes that are reached through the store or the cluster backend."""
+        return [view for view in views if not any(view.info.boot_id in those for those in self)]
 
     def reaches(self, view: SessionView) -> bool:
         """Return True if the node is reached by socket. Raises Unavailable if nothing may be sent to it."""

@@ -36,7 +36,7 @@ Missing = Callable[[str, str], None]
 
 
 class Source(Protocol):
-    """One node's events: by its socket, or by broadcast."""
+    """One node's events: by its socket, or page by page from another machine."""
 
     def follow(self, wanted: FollowEvents) -> Iterator[EventLine | KeptSent]:
         """Yield events, with KeptSent after the retained ones if requested. Raises QueueError if the node is lost."""

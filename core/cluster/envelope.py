@@ -129,6 +129,22 @@ class ClusterKeys:
         key = self._keys.get(sealed.key_id)
         return key is not None and hmac.compare_digest(_mac(key, sealed.inner), sealed.mac)
 
+    def signed(self, data: bytes, subject: str) -> bytes:
+        """Return data with its signature, for a key-value entry. It is valid only for this subject."""
+        return msgspec.msgpack.encode((VERSION, *self.sign(f"{subject}\0".encode() + data), data))
+
+    def verified(self, signed: bytes, subject: str) -> bytes:
+        """Return the data of `signed`. Raises CodecError if it is malformed, or its writer has other keys."""
+        try:
+            version, key_id, mac, data = _outer.decode(signed)
+        except (msgspec.MsgspecError, ValueError) as error:
+            raise CodecError("not readable", cause=error) from error
+        key = self._keys.get(key_id)
+        is_authentic = key is not None and hmac.compare_digest(_mac(key, f"{subject}\0".encode() + data), mac)
+        if version != VERSION or ((self._keys or mac) and not is_authentic):
+            raise CodecError("not authentic" if mac else "not signed")
+        return data
+
 
 def _mac(key: bytes, inner: bytes) -> bytes:
     return hmac.digest(key, _CONTEXT + inner, "sha256")

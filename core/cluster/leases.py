@@ -29,6 +29,8 @@ LEASE_TTL_MAX_S: Final = 3_600.0
 LOCK_TTL_MAX_S: Final = 86_400.0
 KEY_MAX: Final = 255
 """The maximum characters of a lock's key and holder, an owner, and each string of a NodeInfo."""
+_VACANT_S: Final = 1.0
+"""The poll interval while there is no leader."""
 _SLACK_MS: Final = 1_000
 """A lease that begins later than this from now was written before the clock was set back."""
 
@@ -203,8 +205,12 @@ def registration(boot_id: str, described: bytes, ttl_s: float, entry: KvEntry | 
 
 def prolongation(boot_id: str, version: int, ttl_s: float) -> Change:
     """Return the change that renews a membership, with the same TTL, if its entry still has this version."""
-    return Change((Put(MEMBER, boot_id, None, place=_ms(ttl_s), from_now=True),),
-                  (Expect(MEMBER, boot_id, version, unexpired=True),))
+    return Change((put_member_expiry(boot_id, ttl_s),), (Expect(MEMBER, boot_id, version, unexpired=True),))
+
+
+def put_member_expiry(boot_id: str, ttl_s: float) -> Put:
+    """Return the write that renews a membership. It has no effect on a node that has left."""
+    return Put(MEMBER, boot_id, None, place=_ms(ttl_s), from_now=True)
 
 
 def departure(boot_id: str) -> Change:
@@ -236,3 +242,11 @@ def outlook(
     # Include the last number, so that the losers learn of a term that began and ended between two polls.
     seen = head.terms.last, held is not None, head.changed, count - len(members) + len(alive)
     return seen, (min(ends) - now.ms) / 1000 if ends else None
+
+
+def term_outlook(head: Head, term: KvEntry | None, now: Now) -> tuple[object, float]:
+    """Return the same without members' expiries. No term ends unnoticed, even if notifications are lost."""
+    if term is not None and in_force(term, now) is not None:
+        return (head.terms.last, head.changed), (term.place - now.ms) / 1000
+    # A renewal that commits late revives an expired term, and notifies nobody.
+    return (head.terms.last, head.changed, _version(term)), _VACANT_S

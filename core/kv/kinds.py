@@ -64,6 +64,10 @@ CELERY_RESULT: Final = "celery_result"
 CELERY_CHORD: Final = "celery_chord"
 CELERY_NODE: Final = "celery_node"
 """See `core/celery_broker/`."""
+STATUS: Final = "status"
+"""See `core/cluster/node_status.py`."""
+REQUEST: Final = "request"
+"""See `core/cluster/node_requests.py`."""
 OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO, STATE, MAIL, CELERY_RESULT, CELERY_CHORD)
 """Kinds whose data `JobStore.apply_changes` encrypts if there is a payload key."""
 CHANGE_TTL_MS: Final = 7 * 86_400_000
@@ -104,6 +108,8 @@ KINDS: Final = {
     "desired": Kind(Owner.NODE, End.OPERATOR),
     "draining": Kind(Owner.NODE, End.OPERATOR),
     "recall": Kind(Owner.NODE, End.AGE, _HOUR_MS),
+    STATUS: Kind(Owner.NODE, End.AGE, _HOUR_MS),
+    REQUEST: Kind(Owner.NODE, End.AGE, 60_000),
     "version": Kind(Owner.NODE, End.REPLACED),
     "member": Kind(Owner.NODE, End.REPLACED),
     "lock": Kind(Owner.NODE, End.REPLACED),

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import threading
+from unittest.mock import Mock
 
+from callboard.actors.leadership import LeaderHealth
 from callboard.core.errors import StoreUnavailable
+from callboard.testing import FakeClock
 
 
 class Link:
@@ -58,3 +61,18 @@ def test_single_node_leads_again_when_the_store_is_back(bench):
     link.closed.clear()
     bench.push(3)
     bench.wait_completed(3)
+
+
+def test_writes_that_fail_between_reads_are_one_outage():
+    def write():
+        raise StoreUnavailable("the disk is full")
+
+    clock, actor = FakeClock(), Mock()
+    actor.now, actor.parts.config.lease_ttl_s = clock.boot_s, 5.0
+    health = LeaderHealth(actor, Mock())
+    for second in range(40):
+        if second < 30:
+            health.attempt(write)
+        clock.advance(1.0)
+        health.back()
+    assert [one.args[0] for one in actor.emit.call_args_list] == ["dispatcher.store_away", "dispatcher.store_back"] * 2

@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import os
 import sys
+from unittest.mock import patch
 
 import side_app
 from side_app import echo
 
 import callboard
 from callboard import Workflow, event, result
+from callboard.messages import Scale
 
 client = callboard.Client(os.environ["CALLBOARD_STORE"])
 queue = client.queue
@@ -44,7 +46,21 @@ def ends(ids: list[str]) -> dict[str, list]:
     return {job.id: [job.state, job.losses, job.error] for job in map(queue.job, ids)}
 
 
+def from_another_machine(slots: int) -> list:
+    """Scale all nodes. Return the leader, the nodes that answer, those that have scaled, and the members."""
+    with patch("socket.gethostname", return_value="elsewhere"), callboard.cluster_from_url(client.url) as cluster:
+        try:
+            client.dispatcher.ask(Scale("shared", slots))
+            scaled = {line["node"] for line in client.events(event="worker.scaled") if line["slots"] == slots}
+        except callboard.Unavailable as error:  # these have short timeouts, and the test asks again
+            return [str(error)]
+        status = client.status()
+        return [status.leader, [node.node for node in status.nodes if node.reachable], sorted(scaled),
+                [info.node for info in cluster.nodes()]]
+
+
 CALLS = {
+    "from_another_machine": from_another_machine,
     "version": side_app.version, "push": push, "push_many": push_many, "push_workflow": push_workflow, "ends": ends,
     "send": queue.send, "results": queue.results, "push_named": client.push_named,
     "state": lambda job_id: queue.job(job_id).state,

@@ -7,6 +7,7 @@ work, and leave some of it to the next leader. Queues and drains say which versi
 from __future__ import annotations
 
 import shutil
+from functools import partial
 from itertools import accumulate, count, product
 from pathlib import Path
 
@@ -232,3 +233,20 @@ def test_jobs_that_fell_asleep_on_the_old_version_end_on_the_new_one(cluster):
     results = [[f"{name}/before on old", f"{name}/after on new"] for name in names]
     assert cluster.producers[NEW]("results", names, DEADLINE_S) == results
     assert sorted(reports()) == sorted(["child on new", *(line for lines in results for line in lines)])
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(("kind", "old_source"), [("postgresql", old_version.V1_1), ("redis", old_version.V1_1)],
+                         indirect=["old_source"])
+def test_clients_of_both_versions_reach_nodes_of_both_from_another_machine(cluster):
+    for version in BOTH:
+        cluster.start_producer(version)
+        cluster.start_worker(version)
+    slots = count(5)
+    for version in BOTH:
+        cluster.start_candidate(version, leader := f"{version}-leader")
+        cluster.hand_over_to(leader)
+        nodes = sorted([leader, *BOTH])
+        for producer in cluster.producers.values():
+            ask, expected = partial(producer, "from_another_machine", next(slots)), [leader, nodes, sorted(BOTH), nodes]
+            eventually(lambda ask=ask, expected=expected: ask() == expected, DEADLINE_S, f"it sees {expected}")

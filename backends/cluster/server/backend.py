@@ -6,7 +6,7 @@ Leases expire by the server's clock. Operations share one connection, and a lead
 from __future__ import annotations
 
 from copy import copy
-from typing import TYPE_CHECKING, Any, Protocol, Self, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self, cast
 
 from callboard.backends.cluster.kv import BOUNDS, KvCluster
 from callboard.backends.cluster.subscriptions import Follower
@@ -15,6 +15,17 @@ from callboard.core.records import Characteristics
 
 if TYPE_CHECKING:
     from callboard.backends.store.pool import Pool
+
+CHARACTERISTICS: Final = Characteristics(
+    name="store",
+    durable="as durable as the database's commits",
+    shared="by all who reach the database",
+    limits=(
+        "leases count on the server's clock: where it is set, a term can end early (the epoch fences)",
+        "a failover of the database that loses commits can give a number again",
+        *BOUNDS,
+    ),
+)
 
 
 class _Pooled(Protocol):
@@ -66,16 +77,7 @@ class ServerCluster(KvCluster):
     @property
     def characteristics(self) -> Characteristics:
         """The backend's guarantees and limits."""
-        return Characteristics(
-            name="store",
-            durable="as durable as the database's commits",
-            shared="by all who reach the database",
-            limits=(
-                "leases count on the server's clock: where it is set, a term can end early (the epoch fences)",
-                "a failover of the database that loses commits can give a number again",
-                *BOUNDS,
-            ),
-        )
+        return CHARACTERISTICS
 
     def _began_to_lead(self) -> None:
         """Use the connection that won for renewals, so that none has to open a new one, which could fail."""

@@ -14,7 +14,7 @@ from callboard.backends.store.sql.expiries import EXPIRES
 from callboard.core.cluster import broadcasts, counters, leases
 from callboard.core.errors import Conflict, StoreError
 from callboard.core.execution.file_owners import FILE_OWNERS, put_owners
-from callboard.core.kv.kinds import STATE
+from callboard.core.kv.kinds import REQUEST, STATE, STATUS
 from callboard.core.kv.values import KvEntry
 from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import DEBOUNCE
@@ -31,7 +31,8 @@ if TYPE_CHECKING:
     from .run import Bar
 
 NOT_COPIED: Final = frozenset({
-    EXPIRES, counters.KIND, FILE_OWNERS, MIGRATION, broadcasts.MESSAGE, leases.TERM, leases.LOCK, leases.MEMBER})
+    EXPIRES, counters.KIND, FILE_OWNERS, MIGRATION, broadcasts.MESSAGE, leases.TERM, leases.LOCK, leases.MEMBER,
+    STATUS, REQUEST})
 """The kinds of entries that are written afresh for the target (the first three), or that end with their processes."""
 NEVER_REPLACED: Final = (STATE, DEBOUNCE)
 """The kinds of entries that make a target count as used, even without jobs."""

@@ -11,6 +11,9 @@ POLL_MAX_S: Final = 0.05
 """The interval after a while without notifications."""
 LIVELY_S: Final = 1.0
 """The time for which polling stays fast after a notification."""
+IDLE_S: Final = 10.0
+POLL_IDLE_S: Final = 0.25
+"""The interval of a follower that has had no job for `IDLE_S`. Followers are many, and each polls for itself."""
 _SLOWER: Final = 1.2
 _RESTS: Final = 5
 _REST_MAX_S: Final = 0.25
@@ -24,7 +27,7 @@ class PollInterval:
         self._pause_s = POLL_MIN_S
         self._lively_s = time.monotonic()
 
-    def next_s(self, *, lively: bool, took_s: float = 0.0) -> float:
+    def next_s(self, *, lively: bool, took_s: float = 0.0, is_follower: bool = False) -> float:
         """Return the wait before the next poll. `lively` means that the last poll found something.
 
         A slow poll lengthens the wait, which leaves a busy server or machine to its real work.
@@ -32,6 +35,8 @@ class PollInterval:
         now_s = time.monotonic()
         if lively:
             self._lively_s = now_s
+        if is_follower and now_s - self._lively_s > IDLE_S:
+            return POLL_IDLE_S
         quick = now_s - self._lively_s < LIVELY_S
         self._pause_s = POLL_MIN_S if quick else min(self._pause_s * _SLOWER, POLL_MAX_S)
         return max(self._pause_s, min(took_s * _RESTS, _REST_MAX_S))

@@ -12,12 +12,15 @@ from durable_rig import DAY_S
 import callboard
 from callboard.actors.commands import execute
 from callboard.actors.pruner import Pruner
+from callboard.core.cluster.envelope import ClusterKeys
+from callboard.core.cluster.node_requests import asking
+from callboard.core.cluster.node_status import put_status
 from callboard.core.config import NodeConfig
 from callboard.core.durable.events import Reach, send
 from callboard.core.kv.kinds import KINDS, End
 from callboard.core.kv.values import Change
 from callboard.core.limits.waiter_counts import put_counts
-from callboard.core.messages import PurgeQueue
+from callboard.core.messages import AskStatus, NodeStatus, PurgeQueue
 from callboard.core.scheduling import debounce
 
 ENDING = {name for name, kind in KINDS.items() if kind.end in (End.WITH_JOB, End.AFTER_USE, End.AGE)}
@@ -37,6 +40,8 @@ def test_only_settings_and_bounded_kinds_are_left_when_all_jobs_are_gone(rig, tm
     written = set(entries(store))
     debounce.push(store, "key", engine.queue.prepare(echo.bind(""), {}), 1.0, request_id="request")
     store.apply_changes([Change([put_counts((), (), store.store_now_ms())])])
+    status = NodeStatus("n", "killed", 1, leading=False, epoch=0, session=1, actors={}, pools=(), running=())
+    store.apply_changes([Change([put_status(status, 0, ClusterKeys())]), asking({"a": 1}, AskStatus(), ClusterKeys())])
     engine.queue.push(echo.bind("bolt"), id="held", serial="held")
     engine.lead()
     outcome = engine.execute(engine.take())._replace(progress=(0.5, ""))

@@ -26,6 +26,7 @@ _UNUSED: Final = frozenset({
     "async_fallback", "charset", "encoding", "serverVersion", "reconnect",
 })
 """Options that tune another client's sessions. None protects a connection."""
+_LISTEN: Final = ("listen_host", "listen_port", "listen_dbname")
 _SSL_MODES: Final = dict.fromkeys((*TRUE, "no-verify"), "require") | dict.fromkeys(FALSE, "disable")
 _HOST_PORT: Final = re.compile(r"([^:,]*)(?::([0-9]+))?")
 _ROLE: Final = re.compile(r"(?:^|\s)(?:-c\s*|--)role=(?!none\b)")
@@ -42,16 +43,17 @@ class Server(NamedTuple):
 class PostgresqlAddress:
     """A database's address, which never shows its password."""
 
-    def __init__(self, url: str, timeout_s: float) -> None:
-        """Parse the address.
+    def __init__(self, url: str, timeout_s: float, **instead: str) -> None:
+        """Parse the address. `instead` replaces some of libpq's parameters.
 
         Raises:
             InvalidArgument: The address is invalid.
         """
-        url, self.schema = _split_schema(_for_libpq(url))
+        self._timeout_s, (self._url, self._listen) = timeout_s, _split_listen(url)
+        url, self.schema = _split_schema(_for_libpq(self._url))
         """The schema of callboard's tables, or "" for the user's search path."""
         try:
-            parts: dict[str, Any] = dict(conninfo_to_dict(url))
+            parts: dict[str, Any] = dict(conninfo_to_dict(url)) | instead
         except (psycopg.ProgrammingError, UnicodeDecodeError):  # the latter from %FF, say
             _refuse_unknown_options(url)
             raise InvalidArgument("the store's address can't be read: use postgresql://USER@HOST:PORT/DATABASE, with "
@@ -83,6 +85,10 @@ class PostgresqlAddress:
     def primary(self) -> Server | None:
         """The server that took the last connection, if the address has several and asks for the primary."""
         return self._order.servers[0] if self._order.servers else None
+
+    def for_listening(self) -> PostgresqlAddress:
+        """Return the address for LISTEN, which the options `listen_…` can lead past a pooler."""
+        return PostgresqlAddress(self._url, self._timeout_s, **self._listen) if self._listen else self
 
     def server_of(self, connection: psycopg.Connection[Any]) -> Server | None:
         """Return the server of an open connection, where `primary` has one."""
@@ -168,6 +174,21 @@ def _is_refusal(error: Exception) -> bool:
     return isinstance(error, psycopg.OperationalError) and "authentication failed" in str(error)
 
 
+def _split_listen(url: str) -> tuple[str, dict[str, str]]:
+    """Split off the options `listen_…`, and return them as libpq's parameters."""
+    address, _, query = url.partition("?")
+    left, found = list[str](), dict[str, str]()
+    for option in query.split("&"):
+        name, _, value = option.partition("=")
+        if name in _LISTEN:
+            found[name.removeprefix("listen_")] = unquote(value)
+        else:
+            left.append(option)
+    if "host" in found:
+        found = {"hostaddr": "", "port": "5432"} | found
+    return f"{address}?{'&'.join(left)}".removesuffix("?"), found
+
+
 def _split_schema(url: str) -> tuple[str, str]:
     """Split the URL into the address for libpq and the value of its `schema` option."""
     address, _, query = url.partition("?")
@@ -185,7 +206,7 @@ def _split_schema(url: str) -> tuple[str, str]:
 def _refuse_unknown_options(url: str) -> None:
     if "@" in url.partition("?")[2]:  # the query may be the end of a password
         return
-    known = ["table", "schema", *(one.keyword.decode() for one in psycopg.pq.Conninfo.get_defaults())]
+    known = ["table", "schema", *_LISTEN, *(one.keyword.decode() for one in psycopg.pq.Conninfo.get_defaults())]
     for name in parse_qs(url.partition("?")[2], keep_blank_values=True):
         if name not in known:
             near = did_you_mean(name, known)

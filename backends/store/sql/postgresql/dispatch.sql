@@ -41,5 +41,6 @@ VALUES (nextval('callboard_hands_n'), ?1, ?2, ?3, ?4, ?5, ?5, ?6, ?7, 0, 1, 0)
 -- Runs after the commit, so the job exists when its node is notified. The channel is empty for this process's own pool.
 -- name: notify
 SELECT pack, epoch, hand,
-    CASE WHEN ?1::text <> '' THEN pg_notify(?1::text, concat(?2::text, pack, ' ', epoch, ' ', hand, ' ', ?3::text)) END
+    CASE WHEN ?1::text <> '' THEN pg_notify(
+        {part session_channel ?1 ?5::bigint}, concat(?2::text, pack, ' ', epoch, ' ', hand, ' ', ?3::text)) END
 FROM callboard_hands WHERE pack = ?4 AND (session = ?5 AND taken_ms IS NOT NULL) IS TRUE

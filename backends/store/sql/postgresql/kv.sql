@@ -2,6 +2,10 @@
 -- name: by_ids
 SELECT id, version, line, place, data FROM callboard_notes WHERE kind || '' = ? AND id {texts ?}
 
+-- name: by_keys
+SELECT n.kind, n.id, n.version, n.line, n.place, n.data FROM unnest(?1::text[], ?2::text[]) AS t (kind, id)
+{beside callboard_notes n id = t.id AND n.kind || '' = t.kind} WHERE n.id IS NOT NULL
+
 -- name: versions
 SELECT id, version, place FROM callboard_notes WHERE kind || '' = ? AND id {texts ?} ORDER BY id {lock}
 

@@ -5,3 +5,33 @@ INSERT INTO callboard_queues (queue) SELECT t.queue FROM unnest(?1::text[]) AS t
 -- name: turns
 SELECT pg_advisory_xact_lock(to_regclass('callboard_hands')::oid::integer, t.turn::integer)
 FROM unnest(?1::bigint[]) AS t (turn)
+
+-- The usual heartbeat. It returns no row, and writes nothing, if the pools have changed or a job is to be stopped.
+-- name: plain_beat
+WITH beaten AS (
+    UPDATE callboard_sessions SET counter = counter + 1,
+        heard_ms = CASE WHEN ?3::bigint = 1 THEN {part now_ms ?4} ELSE heard_ms END
+    WHERE session = ?1::bigint AND ended_ms IS NULL AND {part same_store ?5 ?6}
+        AND ?2::text[] = ARRAY(
+            SELECT concat_ws(' ', pool, queues, slots, capacity) FROM callboard_pools
+            WHERE session = ?1::bigint ORDER BY position)
+        AND NOT EXISTS (
+            SELECT 1 FROM callboard_hands h {beside callboard_lives l pack = h.pack AND l.place = h.first}
+            WHERE h.session = ?1::bigint AND h.plain = 0 AND (l.flags & 1) <> 0)
+    RETURNING node)
+SELECT d.id, d.data, EXISTS (SELECT 1 FROM callboard_notes WHERE kind = 'draining' AND id = b.node), h.waiting, h.running
+FROM beaten b {beside callboard_notes d kind = 'desired' AND d.id IN ('*', b.node)}, (
+    SELECT coalesce(sum(till - first) FILTER (WHERE taken_ms IS NULL), 0)::bigint AS waiting,
+        coalesce(sum(till - first) FILTER (WHERE taken_ms IS NOT NULL), 0)::bigint AS running
+    FROM callboard_hands WHERE session = ?1::bigint) AS h
+
+-- A node's status and, unless ?3 is null, its membership.
+-- name: put_status
+WITH clock AS MATERIALIZED (SELECT {part now_ms ?5} AS now_ms WHERE {part same_store ?6 ?7}),
+member AS (
+    UPDATE callboard_notes SET version = ?4::bigint, place = now_ms + ?3::bigint FROM clock
+    WHERE id = ?1::text AND kind || '' = 'member' AND ?3::bigint IS NOT NULL)
+INSERT INTO callboard_notes (kind, id, version, line, place, data)
+SELECT 'status', ?1::text, ?4::bigint, '', now_ms, ?2::bytea FROM clock
+ON CONFLICT (id, kind) DO UPDATE SET version = excluded.version, place = excluded.place, data = excluded.data
+RETURNING place

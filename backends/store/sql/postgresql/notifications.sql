@@ -12,42 +12,69 @@ WITH woken AS (
 busy AS (
     UPDATE callboard_queues SET idle = 0
     WHERE queue = ANY (?1::text[]) AND idle = 1 AND EXISTS (SELECT 1 FROM woken))
-SELECT pg_notify(?3::text, ?4::text) FROM woken
+SELECT pg_notify({part leader_channel ?3}, ?4::text) FROM woken
 
 -- name: missed
 UPDATE callboard_queues q SET idle = 0
 WHERE q.idle = 1 AND q.paused = 0 AND (SELECT min(w.place) FROM callboard_waits w WHERE w.line = q.queue) IS NOT NULL
 RETURNING q.queue
 
--- For clients that can't LISTEN: a value per topic that changes whenever the topic would be notified.
--- name: watch
+-- For clients that can't LISTEN: a value per topic that changes whenever the topic would be notified. See channels.py.
+-- A caller's own commit does not end the leader's wait, so the queues that it saw empty are read too.
+-- name: watch_leader
+SELECT 'leader', concat_ws(' ', CASE WHEN b.waiting = 0 THEN b.xmin::text END, (
+    SELECT sum((SELECT min(w.place) FROM callboard_waits w WHERE w.line = q.queue))
+    FROM callboard_queues q WHERE q.idle = 1 AND q.paused = 0))
+FROM callboard_bell b WHERE b.one = 1
+UNION ALL SELECT 'due', concat_ws(' ', (SELECT min(place) FROM callboard_waits WHERE line = '/later'),
+    (SELECT min(place) FROM callboard_notes WHERE kind = 'expires' AND line = ''))
+UNION ALL SELECT 'flows', concat_ws(' ',
+    (SELECT sum(n) FROM (SELECT n FROM callboard_news ORDER BY n DESC LIMIT 64) AS newest),
+    (SELECT sum(f.version) FROM unnest(ARRAY['wakes', 'saga']) AS k (kind), LATERAL (
+        SELECT version FROM callboard_notes WHERE kind = k.kind AND line = '' ORDER BY place, id LIMIT 8) AS f))
+UNION ALL SELECT 'hours', concat((SELECT sum(version) FROM callboard_notes WHERE kind = 'hours'))
+UNION ALL SELECT 'runs', concat((SELECT max(place) FROM callboard_notes WHERE kind = 'runs' AND line = ''))
+
+-- A recall is notified each second while its sender may be waiting.
+-- name: watch_node
 WITH held AS (
     SELECT session, hand, pack * 4096 + first AS ref, taken_ms,
         coalesce(CASE WHEN plain = 0 THEN (
             SELECT l.flags & 1 FROM callboard_lives l WHERE l.pack = h.pack AND l.place = h.first) END, 0) AS stops
     FROM callboard_hands h WHERE session = ANY (?2::bigint[]))
-SELECT 'leader', concat_ws(' ', CASE WHEN b.waiting = 0 THEN b.xmin::text END,
-    (SELECT min(place) FROM callboard_waits WHERE line = '/later'))
-FROM callboard_bell b WHERE b.one = 1
-UNION ALL SELECT 'nodes', concat_ws(' ',
+SELECT 'nodes', concat_ws(' ',
     (SELECT sum(hashtext(queue)::bigint) FROM callboard_queues WHERE paused = 1),
     (SELECT sum(version) FROM callboard_notes WHERE kind IN ('desired', 'draining')),
     (SELECT sum(ref) FROM held WHERE stops = 1))
 UNION ALL SELECT 'session-' || session, concat_ws(' ', max(hand), sum(stops), count(*)) FROM held
     WHERE taken_ms IS NULL OR stops = 1 GROUP BY session
-UNION ALL SELECT 'job-' || CASE WHEN p.jobs > 1 THEN {part counted_id} ELSE p.id END, max(p.pack)::text
-    FROM {part by_ids} {beside callboard_packs p pack = j.pack} {within callboard_ends e j.pack}
-    WHERE e.pack IS NOT NULL GROUP BY 1
+UNION ALL SELECT line, sum(version)::text FROM callboard_notes WHERE kind = 'request' AND line = ANY (?3::text[])
+    GROUP BY line
+UNION ALL SELECT 'recalls', concat_ws(' ', sum(version), least(max(place) + 10000, {part now_ms NULL}) / 1000)
+    FROM callboard_notes WHERE kind = 'recall' HAVING count(*) > 0
 
+-- name: watch_jobs
+SELECT 'job-' || CASE WHEN p.jobs > 1 THEN {part counted_id} ELSE p.id END, max(p.pack)::text
+FROM {part by_ids} {beside callboard_packs p pack = j.pack} {within callboard_ends e j.pack}
+WHERE e.pack IS NOT NULL GROUP BY 1
+
+-- name: watch_cluster
+SELECT 'cluster', concat_ws(' ', count(*), sum(version) FILTER (WHERE kind = 'cluster')) FROM callboard_notes
+WHERE id IN ('terms', 'changed', 'sent', 'term') AND kind IN ('cluster', 'term')
+
+-- A recipient is a session, 0 for everybody, or -1 for the leader.
 -- name: send
-SELECT pg_notify(?1::text, t.topic) FROM unnest(?2::text[]) AS t (topic)
+SELECT pg_notify(CASE t.recipient WHEN 0 THEN ?1::text WHEN -1 THEN {part leader_channel ?1}
+    ELSE {part session_channel ?1 t.recipient} END, t.payload)
+FROM unnest(?2::text[], ?3::bigint[]) AS t (payload, recipient)
 
 -- For a process that informs the leader of epoch ?3 itself. A later leader either gets this, or begins after the commit.
 -- name: send_to_successor
-SELECT pg_notify(?1::text, ?2::text) FROM callboard_store WHERE one = 1 AND (epoch <> ?3::bigint OR owner <> ?4::text)
+SELECT pg_notify({part leader_channel ?1}, ?2::text) FROM callboard_store
+WHERE one = 1 AND (epoch <> ?3::bigint OR owner <> ?4::text)
 
 -- The same after `changes.complete_held`, if one of its jobs is in the change feed. Other processes pass an epoch of 0.
 -- name: send_for_ended
-SELECT 'flows', pg_notify(?1::text, ?2::text) FROM callboard_store
+SELECT 'flows', pg_notify({part leader_channel ?1}, ?2::text) FROM callboard_store
 WHERE one = 1 AND CASE WHEN epoch <> ?3::bigint OR owner <> ?4::text THEN EXISTS (
     SELECT 1 FROM callboard_packs WHERE pack = ANY (?5::bigint[]) AND (gate IS NOT NULL OR strpos(id, '~') > 0) IS TRUE) END

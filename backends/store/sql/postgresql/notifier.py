@@ -14,17 +14,17 @@ from callboard.backends.notifier import Notifier, SubscriptionHandle
 from callboard.backends.store.sql.columns import taken
 from callboard.core.leader.direct_dispatch import GIVEN
 
+from . import channels
+from .arrays import Ints, Texts
+
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
     from callboard.backends.store.sql.new_jobs import Alike
     from callboard.core.records import TakenJob
 
     from .connection import PostgresqlConnection
     from .notify_connection import NotifyConnection
-
-    Watch = Callable[[PostgresqlConnection, Collection[str]], Mapping[str, str]]
-    """A poll that returns, for each topic, a value that changes whenever the topic would be notified."""
 
 SEPARATOR: Final = "\n"
 """The separator between a dispatched job's topic and its payload."""
@@ -39,19 +39,19 @@ class PostgresqlNotifier:
     milliseconds.
     """
 
-    def __init__(self, line: NotifyConnection, channel: str, wait_s: float, watch: Watch) -> None:
+    def __init__(self, line: NotifyConnection, channel: str, wait_s: float, statements: Mapping[str, str]) -> None:
         """Set up the notifier, which connects at the first subscription or notification.
 
         Args:
             line: The shared connection.
-            channel: This installation's channel.
+            channel: This installation's shared channel.
             wait_s: The time the first `listen` waits for the server. After that, listening starts in the background.
-            watch: Polls the topics if LISTEN is unavailable.
+            statements: The dialect's statements.
         """
         self._line = line
         self.channel = channel
         self._wait_s = wait_s
-        self.watch = watch
+        self._statements = statements
         self._here = Notifier("callboard-bells")
         self.closed = False
         self._begin()
@@ -66,6 +66,8 @@ class PostgresqlNotifier:
         self._lock = threading.Lock()
         self._unsent: set[str] = set()
         self._listens = threading.Event()
+        self._routed: dict[str, str] = {}  # the topics that have a channel of their own
+        self._confirmed: dict[str, threading.Event] = {}  # these channels
         self._left: threading.Event | None = None
         self._may_have_missed = self._is_listening = self._polls = False
         self._seen: Mapping[str, str] = {}
@@ -74,10 +76,17 @@ class PostgresqlNotifier:
     def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         """Call `callback` at each notification on `topic`, until the subscription is closed."""
         handle = self._here.listen(topic, callback)
+        confirmed = self._listens
+        if (channel := channels.channel_of(self.channel, topic)) != self.channel:
+            with self._lock:
+                self._routed[topic] = channel
+                confirmed = self._confirmed.setdefault(channel, threading.Event())
         self._join()
-        if self._polls:
+        if self._polls or not confirmed.is_set():
             self._line.nudge()
         self._listens.wait(self._wait_s)
+        if self._is_listening:
+            confirmed.wait(self._wait_s)
         return handle
 
     def notify(self, topic: str) -> None:
@@ -96,7 +105,7 @@ class PostgresqlNotifier:
 
     def has_listener(self, topic: str) -> bool:
         """Return whether this process listens to the topic. A forked child has none of its parent's listeners."""
-        return topic in self._here.topics()
+        return self._here.has(topic)
 
     def listen_for(self, topic: str, callback: Callable[[str], None]) -> SubscriptionHandle:
         """Subscribe to a topic that starts with `GIVEN`, passing each payload to `callback`."""
@@ -118,9 +127,20 @@ class PostgresqlNotifier:
         """Return the NOTIFY payload for a topic. The sender id in it prevents a second local delivery."""
         return f"{self._sender}:{topic}"
 
+    def sending(self, topics: Iterable[str], *, also_here: bool = False) -> tuple[str, tuple[object, ...]]:
+        """Return the statement that notifies other processes, and its parameters."""
+        ordered = sorted(topics)
+        payloads = [f":{topic}" if also_here else self.payload(topic) for topic in ordered]
+        recipients = [channels.recipient_of(topic) for topic in ordered]
+        return self._statements["notifications.send"], (self.channel, Texts(payloads), Ints(recipients))
+
     def is_listening(self) -> bool:
-        """Return True while LISTEN is active. Polling does not count, because it does not report jobs due soon."""
+        """Return True while LISTEN is active."""
         return self._is_listening
+
+    def is_connected(self) -> bool:
+        """Return True while LISTEN is active, or polls succeed in its place."""
+        return self._is_listening or self._polls
 
     def close(self) -> None:
         """Stop sending and receiving notifications."""
@@ -141,11 +161,30 @@ class PostgresqlNotifier:
 
     # Called by `NotifyConnection`
 
-    def take_pending(self) -> list[str]:
+    def channels(self) -> set[str]:
         """See `Subscriber`."""
         with self._lock:
-            topics, self._unsent = sorted(self._unsent), set()
-        return [self.payload(topic) for topic in topics]
+            self._routed = {topic: channel for topic, channel in self._routed.items() if self._here.has(topic)}
+            self._confirmed = {channel: self._confirmed[channel] for channel in self._routed.values()}
+            return {self.channel, *self._confirmed}
+
+    def confirm(self, active: set[str]) -> None:
+        """See `Subscriber`."""
+        with self._lock:
+            for channel, confirmed in self._confirmed.items():
+                if channel in active and not confirmed.is_set():
+                    confirmed.set()
+
+    def send_pending(self, connection: PostgresqlConnection) -> None:
+        """See `Subscriber`."""
+        with self._lock:
+            topics, self._unsent = self._unsent, set()
+        if topics:
+            connection.run(*self.sending(topics))
+
+    def is_follower(self) -> bool:
+        """See `Subscriber`."""
+        return channels.is_follower(self._here.topics())
 
     def on_notification(self, payload: str) -> None:
         """See `Subscriber`."""
@@ -171,20 +210,21 @@ class PostgresqlNotifier:
     def poll(self, connection: PostgresqlConnection) -> bool | None:
         """See `Subscriber`."""
         topics = self._here.topics()
-        before, self._seen = self._seen, self.watch(connection, topics) if topics else {}
-        changed = [topic for topic in topics if topic in self._seen and self._seen[topic] != before.get(topic)]
+        found = channels.watch(connection, self._statements, topics)
+        before, self._seen = self._seen, {topic: value for topic, value in found.items() if topic in topics}
+        changed = [topic for topic, value in self._seen.items() if value != before.get(topic)]
         for topic in changed:
             self.notify_local(topic)
-        return bool(changed) if topics else None
+        return any(map(channels.is_of_work, changed)) if topics else None
 
     def silent(self) -> None:
         """See `Subscriber`."""
-        self._is_listening = False
+        self._is_listening = self._polls = False
         self._listens.set()  # subscribers fall back to polling
 
     def left(self) -> None:
         """See `Subscriber`."""
-        self._is_listening = False
+        self._is_listening = self._polls = False
         if self._left is not None:
             self._left.set()
 

@@ -1,6 +1,6 @@
 """The LISTEN/NOTIFY connection: one per process and database, shared by all notifiers.
 
-A node has a notifier for its store and one for its cluster, and each idle connection counts against the server's limit.
+A process may have several stores and clusters there, and each idle connection counts against the server's limit.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 from weakref import WeakValueDictionary
@@ -33,22 +33,33 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 _PING_S: Final = 10.0  # a connection that is idle for this long is pinged
-_NOTIFY: Final = "SELECT pg_notify($1::text, t.topic) FROM unnest($2::text[]) AS t (topic)"
 
 
 class Subscriber(Protocol):
     """A notifier served by a `NotifyConnection`, which calls it from its thread.
 
     Attributes:
-        channel: The channel to listen on.
+        channel: The installation's shared channel, with which the names of its others begin.
         closed: The subscriber is to be removed.
     """
 
     channel: str
     closed: bool
 
-    def take_pending(self) -> list[str]:
-        """Remove and return the payloads to send."""
+    def channels(self) -> set[str]:
+        """Return the channels to listen on."""
+        ...
+
+    def confirm(self, active: set[str]) -> None:
+        """Record that LISTEN is active on these channels."""
+        ...
+
+    def send_pending(self, connection: PostgresqlConnection) -> None:
+        """Send the notifications that wait."""
+        ...
+
+    def is_follower(self) -> bool:
+        """Return True if its polls may become rare while nothing happens."""
         ...
 
     def on_notification(self, payload: str) -> None:
@@ -60,7 +71,7 @@ class Subscriber(Protocol):
         ...
 
     def poll(self, connection: PostgresqlConnection) -> bool | None:
-        """Poll once. Return whether any topic changed, or None if there are no listeners."""
+        """Poll once. Return whether it found work, or None if there are no listeners."""
         ...
 
     def silent(self) -> None:
@@ -162,15 +173,22 @@ class NotifyConnection:
         raw = connection.raw
         raw.add_notify_handler(lambda notify: self._on_notification(notify.channel, notify.payload))
         notified: list[Subscriber] = []
-        ready = {waker.fileno()}
+        ready, active = {waker.fileno()}, set[str]()
         while True:
-            closed = self._closed()
-            for one in self._subscribers:
+            closed, subscribers = self._closed(), self._subscribers
+            wanted = {channel for one in subscribers for channel in one.channels()}
+            if wanted != active or not ready:
+                connection.answer_soon()
+                changes = [*(f'LISTEN "{name}"' for name in wanted - active),
+                           *(f'UNLISTEN "{name}"' for name in active - wanted)]
+                raw.execute(ours("; ".join(changes) or "SELECT 1"))
+                active = wanted
+            for one in subscribers:
+                one.confirm(active)
                 if one not in notified:
-                    raw.execute(ours(f'LISTEN "{one.channel}"'))
                     notified.append(one)
                     one.connected(polls=False)
-            self._send(connection, alive=not ready)
+                one.send_pending(connection)
             raw.pgconn.consume_input()
             while (notification := raw.pgconn.notifies()) is not None:
                 self._on_notification(notification.relname.decode(), notification.extra.decode())
@@ -182,26 +200,21 @@ class NotifyConnection:
         """Poll instead of listening."""
         pace = PollInterval()
         while True:
-            closed = self._closed()
-            self._send(connection, alive=False)
+            closed, begun_s = self._closed(), time.monotonic()
             found: list[bool | None] = []
             for one in self._subscribers:
+                one.send_pending(connection)
                 found.append(one.poll(connection))
                 one.connected(polls=True)
             if not self._let_go(closed):
                 return
-            _wait(_PING_S if set(found) == {None} else pace.next_s(lively=True in found), waker)
-
-    def _send(self, connection: PostgresqlConnection, *, alive: bool) -> None:
-        for one in self._subscribers:
-            topics = one.take_pending()
-            if topics or alive:
-                connection.run(_NOTIFY, (one.channel, topics))
-                alive = False
+            pause_s = pace.next_s(lively=True in found, took_s=time.monotonic() - begun_s,
+                                  is_follower=any(one.is_follower() for one in self._subscribers))
+            _wait(_PING_S if set(found) == {None} else pause_s, waker)
 
     def _on_notification(self, channel: str, payload: str) -> None:
         for one in self._subscribers:
-            if one.channel == channel:
+            if channel.startswith(one.channel):
                 one.on_notification(payload)
 
 
@@ -216,10 +229,38 @@ def _wait(within_s: float, waker: Waker, *others: int) -> set[int]:
 _lines: Final[WeakValueDictionary[tuple[str, str], NotifyConnection]] = WeakValueDictionary()
 
 
-def connection_to(address: PostgresqlAddress, busy_s: float) -> NotifyConnection:
-    """Return this process's connection to the database. A new one passes `busy_s` to `PostgresqlConnection`."""
-    key = address.conninfo, address.schema
+def connection_to(address: PostgresqlAddress, busy_s: float, read_row: str, store_id: str) -> NotifyConnection:
+    """Return this process's connection for a store's notifications.
+
+    Args:
+        address: The store's database.
+        busy_s: See `PostgresqlConnection`.
+        read_row: The statement that reads the store's row.
+        store_id: The id in that row, by which a separate address for LISTEN is checked.
+    """
+    target = address.for_listening()
+
+    def connect() -> PostgresqlConnection:
+        connection = PostgresqlConnection(target, busy_s)
+        try:
+            if target is not address:
+                _check_store(connection, read_row, store_id)
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    key = target.conninfo, address.schema
     line = _lines.get(key)
     if line is None:
-        line = _lines[key] = NotifyConnection(lambda: PostgresqlConnection(address, busy_s))
+        line = _lines[key] = NotifyConnection(connect)
     return line
+
+
+def _check_store(connection: PostgresqlConnection, read_row: str, store_id: str) -> None:
+    """Refuse another database, where LISTEN would succeed and never receive anything."""
+    with suppress(psycopg.errors.UndefinedTable):
+        if any(store_id in row for row in connection.run(read_row)):
+            return
+    raise psycopg.OperationalError("listen_host, listen_port and listen_dbname in the store's address lead to another "
+                                   "database than the store's; correct them")

@@ -57,7 +57,8 @@ counted AS (
     FROM pushed
     ON CONFLICT (queue, shard) DO UPDATE SET
         delayed = callboard_counts.delayed + excluded.delayed, ready = callboard_counts.ready + excluded.ready)
-SELECT free.live, CASE WHEN $1 AND ?18::text IS NOT NULL THEN pg_notify(?18::text, ?19::text) IS NULL END
+SELECT free.live, CASE WHEN $1 AND ?18::text IS NOT NULL
+    THEN pg_notify({part leader_channel ?18}, ?19::text) IS NULL END
 FROM free, pushed
 
 -- The change feed row of `push_single`, in the format of `Joined.pack`.
@@ -67,3 +68,22 @@ feed AS (
     SELECT '~', 8, convert_to(concat('1 ', place, ' ', ?12::text), 'UTF8') FROM pushed WHERE ?15::bytea IS NOT NULL),
 
 -- name: nothing
+
+-- The store's time. $1 is null except in tests.
+-- name: now_ms
+coalesce($1::bigint, (extract(epoch FROM clock_timestamp()) * 1000)::bigint)
+
+-- name: same_store
+EXISTS (SELECT 1 FROM callboard_store t WHERE t.one = 1 AND t.store_id = $1::text AND t.schema_version <= $2::bigint)
+
+-- The leader's channel, given the shared one; see channels.py. A node without a status listens only on the shared one.
+-- name: leader_channel
+concat($1::text, (
+    SELECT '_leader' FROM callboard_notes
+    WHERE id = (SELECT owner FROM callboard_store WHERE one = 1) AND kind || '' = 'status'))
+
+-- The same for the session $2.
+-- name: session_channel
+concat($1::text, (
+    SELECT concat('_', $2) FROM callboard_notes
+    WHERE id = (SELECT z.boot_id FROM callboard_sessions z WHERE z.session = $2) AND kind || '' = 'status'))

@@ -1,4 +1,4 @@
-"""Writes that take a single statement: the steps or the completions of running jobs, and the push of one job.
+"""Writes that take a single statement: running jobs' steps or completions, the push of one job, a status.
 
 If a condition fails for any of them, the statement writes nothing and the general path takes over.
 """
@@ -11,7 +11,7 @@ from callboard.backends.store.sql.completion import is_completion
 from callboard.backends.store.sql.new_jobs import single_row
 from callboard.backends.store.sql.versions import SCHEMA_VERSION
 from callboard.core.kv.kinds import STEP
-from callboard.core.kv.values import ABSENT, Put
+from callboard.core.kv.values import ABSENT, Change, Put
 from callboard.core.leader.direct_dispatch import may_dispatch
 from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.records import JobState, Outcome
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.backends.store.sql.new_jobs import SingleRow
-    from callboard.core.kv.values import Change
     from callboard.core.records import Completed, NewJob
 
 _WRITE_FIELDS: Final = 3
@@ -131,3 +130,16 @@ def call_for(job: NewJob, store_id: str, aging_s: float, most: int | None, now_m
         job.queue, job.name, job.priority, row.due_ms or 0, row.options, job.id, job.body, int(not ready), int(ready),
         store_id, SCHEMA_VERSION, row.line, row.place, most, job.gate, now_ms, int(by_order), channel,
         None if channel is None else f":{topic_of(job)}")
+
+
+def status_write(changes: Sequence[Change]) -> tuple[str, bytes, int | None] | None:
+    """Return the boot id, status and membership TTL in ms, if the changes are just what follows a heartbeat."""
+    if len(changes) != 1 or changes[0] != Change(changes[0].writes):
+        return None
+    match changes[0].writes:
+        case [Put("status", boot_id, bytes(data), "", 0, True)]:
+            return boot_id, data, None
+        case [Put("status", boot_id, bytes(data), "", 0, True), Put("member", member, None, "", ttl_ms, True)]:
+            return (boot_id, data, ttl_ms) if member == boot_id else None
+        case _:
+            return None

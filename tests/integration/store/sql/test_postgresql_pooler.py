@@ -13,9 +13,12 @@ from clikit import Place
 from kit import eventually
 from postgresqlkit import WAIT_S, edit, opened
 from sqlitekit import job, lead
+from storesteps import node_of
 
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
+from callboard.backends.store.sql.postgresql.channels import watch
 from callboard.core.errors import StoreUnavailable
+from callboard.core.kv.values import Change, Put
 from callboard.core.records import JobState, NodeInfo
 
 OTHERS = "SELECT name, setting FROM pg_settings WHERE name <> 'application_name' ORDER BY name"
@@ -143,3 +146,43 @@ def test_a_push_in_one_round_trip_joins_a_transaction_through_it(url):
             assert [store.push([job(job_id)], connection=caller).new for _ in range(2)] == [1, 0]
             end()
         assert (store.job("gone"), store.job("kept").state) == (None, JobState.READY)
+
+
+@pytest.mark.slow
+def test_a_poll_stands_in_for_each_topic_of_a_node(server):
+    edit(server.url, "CREATE DATABASE polled")
+    url, topics = server.url_of("polled"), {"leader", "due", "flows", "hours", "runs", "recalls", "requests-1"}
+    with closing(opened(url)) as store, psycopg.connect(url) as caller:
+        def polled():
+            with store._database.read() as (connection, _):
+                return watch(connection, store._dialect.statements, topics)
+
+        def put(kind, list_name=""):
+            return lambda: store.apply_changes([Change([Put(kind, "a", b"", list_name, from_now=True)])])
+
+        node_of(store)
+        edit(url, "UPDATE callboard_bell SET waiting = 1", "UPDATE callboard_queues SET idle = 1")
+        for topic, change in [
+            ("leader", lambda: (store.push([job("a")], connection=caller), caller.commit())),
+            ("due", lambda: store.push([job("b", delay_s=0.5)])),
+            ("flows", lambda: store.apply_changes([Change(feed_items=[("a", JobState.COMPLETED, None)])])),
+            ("flows", put("wakes")), ("flows", put("saga")), ("hours", put("hours")), ("runs", put("runs")),
+            ("recalls", put("recall", "n1")), ("requests-1", put("request", "requests-1")),
+        ]:
+            before = polled().get(topic)
+            change()
+            assert polled()[topic] != before, topic
+
+
+@pytest.mark.slow
+def test_notifications_can_bypass_the_pooler_but_not_to_another_database(server, caplog):
+    with servers.pgbouncer(server) as pooler, closing(opened(pooler.url)) as sender:
+        direct = f"{pooler.url}?listen_host=127.0.0.1&listen_port={server.port}"
+        with closing(opened(direct)) as store:
+            store.listen("unpolled", (notified := threading.Event()).set)
+            sender.notify("unpolled")
+            assert notified.wait(WAIT_S)
+        with closing(opened(f"{direct}&listen_dbname=postgres")) as store:
+            store.listen("unpolled", lambda: None)
+            eventually(lambda: "lead to another database" in caplog.text, WAIT_S, "it is reported")
+            assert not store.notifications_reliable()

@@ -19,7 +19,7 @@ COMPLETED = {"changes.complete_held"}
 FOLDED = {"prune.caller_counts", "prune.drop_caller_counts", "prune.status"}
 POLLED = {"notifications.sent", "notifications.wait", "notifications.drop_old", "notifications.drop_all",
           "notifications.woken", "notifications.drop"}
-WATCHED = {"notifications.watch"}
+WATCHED = {f"notifications.watch_{part}" for part in ("leader", "node", "jobs", "cluster")}
 MANY = {"producer.insert_rows", "producer.inserted_since"}
 KEPT_UP = {"prune.fold_counts"}
 OVERRIDES = {"dispatch.heartbeat", "dispatch.clear", "dispatch.set_rules", "dispatch.lock", "dispatch.room",
@@ -28,7 +28,8 @@ PAYLOADS = {"dispatch.notify"}
 READ = {"dispatch.assigned", "dispatch.last_assignment"}
 TURNS = {"node.turns"}
 SINGLE = {"producer.push_single", "producer.push_single_ready", "producer.push_single_waiting", "producer.wake_single",
-          "producer.leader_waits", "producer.notify", "kv.write_steps"}
+          "producer.leader_waits", "producer.notify", "kv.write_steps", "kv.by_keys", "node.plain_beat",
+          "node.put_status"}
 SETTINGS = {"store.own_session", "store.caller_session", "store.set_session", "store.transaction_id"}
 ROUNDS = {"feed.joiners", "notifications.send_to_successor", "notifications.send_for_ended"}
 LACKS = {
