@@ -104,8 +104,10 @@ def execute(store: JobStore, message: Message, on_progress: ProgressCallback | N
             result = _cancel(store, job_id)
             return Done(int(result), _CANCEL_TEXT[result])
         case _:
-            return (_run_bulk(store, message, on_progress, sleep) if isinstance(message, LONG_COMMANDS)
+            done = (_run_bulk(store, message, on_progress, sleep) if isinstance(message, LONG_COMMANDS)
                     else _set(store, message))
+            _announce_refused(store, message)
+            return done
 
 
 def obey(store: JobStore, command: Message, by: str, lost: Callable[[QueueError], None],
@@ -148,13 +150,31 @@ def _push(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
     return replace.push(store, jobs)
 
 
+def _announce_refused(store: JobStore, command: Message) -> None:
+    """Have the leader check the refused jobs that a command has retried or forgotten."""
+    job_ids: Sequence[str] | None = None
+    if isinstance(command, RetryFailed):
+        job_ids = [command.job_id]
+    elif isinstance(command, RetryJobs | ForgetFailed):
+        job_ids = command.job_ids
+    elif not isinstance(command, RetryAllFailed):
+        return
+    from callboard.core.durable.refusals import no_longer_failed  # noqa: PLC0415 - producers don't need it
+    from callboard.core.durable.sagas import check_now  # noqa: PLC0415 - as above
+
+    check_now(store, no_longer_failed(store, job_ids))
+
+
 def _cancel(store: JobStore, job_id: str) -> CancelResult:
+    from callboard.core.durable.refusals import release  # noqa: PLC0415 - producers don't need it
     from callboard.core.durable.sagas import check_now  # noqa: PLC0415 - producers don't need it
 
     try:
         result = store.cancel(job_id)
     except NotFound:
         result = None
+    if result is not None and release(store, job_id):
+        return CancelResult.CANCELLED
     check_now(store, [job_id])
     return debounce.cancel(store, job_id) if result is None else result
 

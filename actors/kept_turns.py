@@ -40,7 +40,8 @@ class KeptTurns:
     def checked(self, saga: Saga, *, is_ending: bool) -> None:
         """Record the result of a saga's check. Store errors propagate."""
         job_id = saga.entry.id
-        if is_ending:
+        is_refused = Mark.REFUSED in saga.facts.marks and Mark.KEEPS_TURN in saga.facts.marks
+        if is_ending or is_refused:
             self._over.discard(job_id)
         elif Mark.KEEPS_TURN in saga.facts.marks or (saga.job is not None and serial_key(saga.job.gate)):
             self._over.add(job_id)
@@ -48,6 +49,8 @@ class KeptTurns:
         self._waiting.pop(job_id, None)
         started = [job for one in saga.facts.dependents if one.dependent.role is Role.COMPENSATIONS
                    for job in one.started]
+        if is_refused and saga.facts.state is JobState.WAITING:  # its retry gets the turn back
+            started.append(job_id)
         if waiting := waiting_for_turns(self._store, started):
             self._waiting[job_id] = waiting
 

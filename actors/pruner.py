@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.actors.base import DISPATCHER
 from callboard.actors.inboxes import InboxSweep
 from callboard.core.durable import approvals
+from callboard.core.durable.refusals import refused_among
 from callboard.core.durable.state_expiry import ASK_CURSOR, expire_states
 from callboard.core.errors import QueueError, in_words
 from callboard.core.execution import large_results
@@ -19,9 +20,10 @@ from callboard.core.kv.kinds import KINDS
 from callboard.core.kv.values import Change, Sweep
 from callboard.core.leader import batch_size
 from callboard.core.leader.check_budget import SweepBudget
+from callboard.core.monitoring.refused_jobs import ASK_REFUSED
 from callboard.core.monitoring.store_health import ASK_LAG, health_with, lag_change
 from callboard.core.storage import tags
-from callboard.core.storage.prune_scan import PruneScan
+from callboard.core.storage.prune_scan import PruneScan, Spared
 from callboard.core.storage.stored_retention import ASK_RULES, check_pruned, settings_in
 from callboard.core.storage.unused_queues import drop_unused
 
@@ -168,7 +170,8 @@ class StoreWatch:
         self._queues_at_s = parts.clock.boot_s() + CHECK_S
         self._warned_s: dict[str, float] = {}
 
-    def check(self, epoch: Epoch, lag: Sequence[KvEntry], now_ms: int, unreadable_rules: int) -> None:
+    def check(self, epoch: Epoch, lag: Sequence[KvEntry], now_ms: int, unreadable_rules: int,
+              refused: Sequence[KvEntry] = ()) -> None:
         """Run the checks that are due. It is called before each batch, so that failing batches count as a lag."""
         store, now_s = self._parts.store, self._parts.clock.boot_s()
         if self._behind is None or self._behind[0] != epoch:
@@ -178,7 +181,7 @@ class StoreWatch:
         self._check_at_s = now_s + CHECK_S
         if not lag and now_ms - (since_ms := self._behind[1]) >= CHECK_S * 1000:
             store.apply_changes([lag_change(since_ms)], epoch)
-        for one in health_with(store, lag, now_ms, unreadable_rules).warnings():
+        for one in health_with(store, lag, now_ms, unreadable_rules, refused).warnings():
             if now_s - self._warned_s.get(one.kind, -math.inf) >= _WARN_AGAIN_S:
                 self._warned_s[one.kind] = now_s
                 self._parts.emit(DISPATCHER, "dispatcher.store_warning", kind=one.kind, warning=one.text)
@@ -216,11 +219,12 @@ class Pruner:
     def prune(self, epoch: Epoch) -> float:
         """Prune one batch, and return the seconds until the next. Raises like `LeaderStore.prune`."""
         store, scan = self._parts.store, self._scan
-        found = store.read_entries([ASK_RULES, ASK_LAG, ASK_CURSOR, tags.ASK_FIRST])
-        rules, lag, cursor, first_tags = found.entries
+        found = store.read_entries([ASK_RULES, ASK_LAG, ASK_CURSOR, tags.ASK_FIRST, ASK_REFUSED])
+        rules, lag, cursor, first_tags, refused = found.entries
+        self._spare(refused, found.now_ms)
         scan.settings = settings_in(rules)
         retention_s = scan.settings.shortest_s
-        self._watch.check(epoch, lag, found.now_ms, scan.settings.unreadable)
+        self._watch.check(epoch, lag, found.now_ms, scan.settings.unreadable, refused)
         if (jobs_s := self._prune_jobs(epoch)) == math.inf:
             self._watch.caught_up(epoch, lag)
         tags_due = tags.is_due(first_tags, found.now_ms, retention_s)
@@ -230,6 +234,14 @@ class Pruner:
                    self._tags.remove(epoch, retention_s) if tags_due else math.inf,
                    self._inbox_pacer.run(partial(self._inboxes.check, epoch)),
                    self._approvals.run(partial(self._sweep_approvals, epoch)))
+
+    def _spare(self, refused: Sequence[KvEntry], now_ms: int) -> None:
+        """Keep refused jobs from being pruned. If they fill more than this page, they are read once a minute."""
+        lane = self._scan.failed
+        if len(refused) < ASK_REFUSED.limit:
+            lane.spared = Spared({entry.id for entry in refused}, now_ms)
+        elif lane.spared is None or abs(now_ms - lane.spared.read_ms) >= CHECK_S * 1000:
+            lane.spared = Spared(refused_among(self._parts.store, None), now_ms)
 
     def _sweep_approvals(self, epoch: Epoch) -> tuple[bool, bool]:
         self._approvals_position, removed = approvals.sweep(self._parts.store, epoch, self._approvals_position)

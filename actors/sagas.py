@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.durable import sagas
 from callboard.core.durable.dependents import dependents_among, drop_dependent, drop_mark, put_dependent, put_mark
 from callboard.core.durable.events import Call, put_call
+from callboard.core.durable.refusals import end_refusal
 from callboard.core.durable.sagas import read_due
 from callboard.core.errors import CodecError, Conflict, QueueFull
 from callboard.core.execution import ending
@@ -80,6 +81,9 @@ class _Check:
     def change(self) -> Change:
         """Return the change for a decision that undoes nothing."""
         job_id, decision = self.job_id, self.decision
+        if decision.phase in (Phase.END_REFUSAL, Phase.FORGET):
+            return end_refusal(job_id, self.saga.facts.state, self.unchanged,
+                               RETURNED if decision.phase is Phase.FORGET else None)
         if decision.phase is Phase.CLOSE:
             wake = [put_call(Call(job_id, ""))] * self.saga.is_replaced
             return Change([Drop(SAGA, job_id), Sweep(UNDO, job_id), *wake], self.unchanged)
@@ -155,6 +159,8 @@ class _Check:
         """Return the events to log, once the decision is carried out."""
         logged = [("dispatcher.compensation_skipped", {"job": child, "parent": self.job_id, "message": _REMEDY})
                   for child in self.decision.skipped]
+        if self.decision.phase is Phase.FORGET:
+            logged.append(("dispatcher.refused_job_deleted", {"job": self.job_id}))
         if self._workflow:
             logged.append(("dispatcher.compensation_started", {"job": self.job_id, "workflow": self._workflow}))
         return logged

@@ -13,6 +13,7 @@ from callboard.actors.round_writer import RoundWriter
 from callboard.actors.sagas import Logged, check_sagas, follow_dependents
 from callboard.actors.wakeups import waiters, wake, with_parents
 from callboard.core.durable.children import parents_of
+from callboard.core.durable.refusals import with_refused_as_waiting
 from callboard.core.durable.sagas import check_parked, checks_now
 from callboard.core.leader.check_budget import CheckBudget
 from callboard.core.leader.deferred_acks import DEFER_MS, may_defer
@@ -147,7 +148,8 @@ def _advance_flows(store: FlowStore, writer: RoundWriter, limit: int, found: Flo
         return Advanced(0, frozenset(), goes_on=found.more)
     if drop_earlier_plans(store, writer.epoch, found):
         return Advanced(0, frozenset(row.flow for row in found.flows), goes_on=True)
-    decide = partial(moves_of, found, states_of(store, all_to_check(found)), limit, min(_LEAST, limit))
+    found, states = with_refused_as_waiting(store, found, states_of(store, all_to_check(found)))
+    decide = partial(moves_of, found, states, limit, min(_LEAST, limit))
     moves = decide()
     if asked := [job_id for move in moves for job_id in move.asks]:
         moves = decide(fit_for_rerun(cast("JobStore", store), asked))

@@ -24,7 +24,7 @@ from callboard.core.durable.approvals import Prompt
 from callboard.core.errors import PayloadTooLarge, Unserialisable
 from callboard.core.execution.error_groups import parts_of
 from callboard.core.execution.memory import FIRST_ID, PROMPT
-from callboard.core.execution.retry_advice import attach_advice
+from callboard.core.execution.retry_advice import allow_retry_of_account_error, attach_advice
 from callboard.core.execution.steps import OURS
 from callboard.core.job import current_job
 from callboard.core.monitoring.previews import preview_arguments
@@ -174,6 +174,10 @@ class AgentRun:
             except Exception as error:
                 for part in parts_of(error):
                     attach_advice(part, time.time())
+                    if not self._steps.strict and allow_retry_of_account_error(part):
+                        self._steps.add_warning("provider_refused", name, (
+                            "the provider has refused the key, or its quota is used up: further attempts fail until "
+                            "that is mended (with strict=True the job fails at once)"))
                 raise
 
         if not continues:

@@ -12,13 +12,14 @@ from callboard.core.checks import name_of
 from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.durable import restarts
 from callboard.core.durable.inbox import box_in, reader_id
+from callboard.core.durable.refusals import refused_among
 from callboard.core.durable.restarts import StoredJob, digest_of, job_of
 from callboard.core.errors import InvalidArgument, QueueError, Unavailable
 from callboard.core.execution.steps import step_name
 from callboard.core.lifecycle import LIVE
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.monitoring.job_filter import JobFilter
-from callboard.core.records import CancelResult
+from callboard.core.records import CancelResult, JobState
 from callboard.core.storage.ids import is_compensation
 from callboard.core.text.printable import printable
 from callboard.pushes.job_template import new_job_id
@@ -184,7 +185,8 @@ class Bulk:
     def _cancel(self, job: JobRecord, report: BulkReport, *, dry_run: bool) -> str:
         if job.state in LIVE and is_compensation(job.id, job.name):  # a repetition would stop what the first began
             return "compensations (cancel them by id)"
-        if job.state not in LIVE or (not dry_run and self.cancel(job.id) is CancelResult.TOO_LATE):
+        is_open = job.state in LIVE or (job.state is JobState.FAILED and refused_among(self.store, [job.id]))
+        if not is_open or (not dry_run and self.cancel(job.id) is CancelResult.TOO_LATE):
             return _OTHER_STATE["cancel"]
         report.done[job.id] = job.id
         return ""

@@ -358,7 +358,9 @@ def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts]
         len(status.nodes), status.leader is not None, len(status.queues), sum(one.waits.jobs for one in status.queues),
         status.jobs.failed_jobs, history is not None and is_failing(history), sorted(blocked_queues(status)),
         [one.queue for one in queues_behind(status, now_ms)], status.approvals,
-        long_waits=long_step_since_ms(status, now_ms) is not None, store_warnings=len(status.warnings))))
+        long_waits=long_step_since_ms(status, now_ms) is not None,
+        store_warnings=sum(one.kind != "refused" for one in status.warnings),
+        refused=sum(one.value for one in status.warnings if one.kind == "refused"))))
 
 
 def stuck_of(status: Status) -> list[Stuck]:

@@ -30,7 +30,7 @@ from callboard.core.storage.wait_lists import FOR_ADMISSION
 from callboard.core.workflows.plan import Root
 from callboard.core.workflows.progress import plan_of
 from callboard.reads.backlogs import backlogs_s
-from callboard.reads.family import parent_id, remedy_of, with_progress
+from callboard.reads.family import parent_id, refused_below, remedy_of, with_progress
 from callboard.reads.histories import read_steps
 from callboard.reads.inboxes import read_inbox
 from callboard.reads.sleepers import sleeper_of, sleepers_in
@@ -61,7 +61,9 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
                          hours=openings(store, [row.queue]).get(row.queue), asleep=_asleep(store, row),
                          steps_asleep=tuple(steps_asleep), parent=parent_id(store, row.id) or "",
                          follows=_key_ahead_of(store, row), remedy=remedy_of(store, failed_flow or row), hints=hints)
-    reason = _with_ending(store, row, why(row, around))
+    reason = why(row, around)
+    if not (around.remedy and around.remedy.is_refused):
+        reason = _with_refused(store, row, around, _with_ending(store, row, reason))
     if messages := read_inbox(store, row).summary:
         reason = reason._replace(sentence=f"{reason.sentence}; {messages}")
     if row.state in LIVE and row.state is not JobState.WAITING and (holder := _turn_before(store, row)):  # a follower
@@ -72,6 +74,18 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
                 return reason._replace(sentence=trouble)
         return why(row, replace(around, stepped_down=_last_step_down(client)))
     return reason
+
+
+def _with_refused(store: JobStore, row: JobRecord, around: WaitContext, reason: Reason) -> Reason:
+    """Add the refused job that this one waits for: a descendant, a job of its workflow, or its serial key's holder."""
+    awaited = {each.box for each in around.asleep.waits if each.what is WaitKind.JOB} if around.asleep else set[str]()
+    if around.plan is not None and around.asleep is None:
+        awaited.add(flow_of(row.id))
+    if around.waiting is not None and around.waiting.turn:
+        awaited.add(around.waiting.turn)
+    if not awaited or (refused := refused_below(store, awaited)) is None:
+        return reason
+    return reason._replace(sentence=f"{reason.sentence}. Job {refused} was refused, and needs a retry or a cancel")
 
 
 def _with_ending(store: JobStore, row: JobRecord, reason: Reason) -> Reason:

@@ -65,6 +65,8 @@ _HANDLE: Final = Step.HANDLE
 _CHAIN_MAX: Final = 50
 _MESSAGE_MAX: Final = 1_000
 """The maximum characters of a job's error message when an explanation is appended."""
+_REFUSE_AGAIN_S: Final = 5.0
+"""The pause before the next run of a job whose refusal the store has not taken."""
 _OUT_OF_MEMORY: Final = ErrorRecord("MemoryError", "the job reached its worker process's memory limit")
 
 
@@ -328,6 +330,7 @@ class Run(Execution):
                 self.read = body = definition.typed(body)
             except InvalidArgument as error:
                 self.unreadable = error
+                self._refuse_replay()
                 raise
         if not definition.is_class:
             return None if self.job.step == Step.FAILED_HOOK else definition.call(body)
@@ -335,6 +338,11 @@ class Run(Execution):
         if self.job.step == Step.FAILED_HOOK:
             return self.instance.failed(self._failure())
         return self.instance.handle()
+
+    def _refuse_replay(self) -> None:
+        """Have nothing undone for arguments that an earlier run may have accepted."""
+        if not self.job.first_run:
+            steps_of_run(self.context).has_unfit_arguments = True
 
     def read_inputs(self) -> None:
         """Load the arguments that are results of other jobs. Raises PermanentError, and as `inputs_of_job`."""
@@ -346,6 +354,7 @@ class Run(Execution):
             try:
                 found = {name: as_taken(value, types.get(name)) for name, value in packed.items()}
             except CodecError as error:
+                self._refuse_replay()
                 raise PermanentError(error.message, cause=error) from error
             self.read = body._replace(arguments={**body.arguments, **found}, inputs={})
 
@@ -569,11 +578,11 @@ class Runs:
 
 
 def _failed_with_child(run: Run, error: BaseException) -> bool:
-    if (steps := run.steps()) is None:
+    if not run.is_strict or (steps := run.steps()) is None:
         return False
-    from callboard.backends.executors.durable.child_waits import is_final_failure  # noqa: PLC0415 - few jobs have steps
+    from callboard.backends.executors.durable.child_waits import failed_for_good  # noqa: PLC0415 - few jobs have steps
 
-    return is_final_failure(steps, error)
+    return bool(failed_for_good(steps, error))
 
 
 def unfit(job: TakenJob, need: str, error: ErrorRecord) -> Ending:
@@ -602,7 +611,10 @@ def unjudged(run: Run, error: BaseException) -> Ending:
 
 def _final_if_unsafe(run: Run, ending: Ending) -> Ending:
     """Make a failure permanent if the job has misused its steps, or a retry would repeat one that is not stored."""
-    why = "" if (steps := run.steps()) is None else str(steps.misuse or steps.undone)
+    steps = run.steps()
+    if steps is not None and steps.owes_refusal and not steps.undone:  # as a failure, it would be undone
+        return Ending(EndKind.RAISED, ending.error, snooze_s=_REFUSE_AGAIN_S)
+    why = "" if steps is None else str(steps.misuse or steps.undone)
     if not why or (error := with_timeout_message(ending, run.batch.timeout_s).error) is None:
         return ending
     message = error.message[:_MESSAGE_MAX]

@@ -233,10 +233,10 @@ def _post(call: Call, data: bytes) -> Response:
 
 async def cancel(call: Call) -> Response:
     """Cancel the job."""
-    await current_state(call)
+    before = await current_state(call)
     done = await call.service.run(lambda: call.service.client.order(CancelJob(call.job_id), by=call.grant.by))
     LOG.info("%s cancelled job %s%s", call.grant.by, call.job_id, " too late" * (done.count == CancelResult.TOO_LATE))
-    at_once = done.count == CancelResult.CANCELLED
+    at_once = done.count == CancelResult.CANCELLED and before.state != "failed"  # a refused job stays failed
     return json_response(CurrentState("cancelled") if at_once else await current_state(call), 202)
 
 

@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.durable.children import children_of, parents_of
 from callboard.core.durable.events import WaitKind, awaited_at
+from callboard.core.durable.refusals import refused_among
 from callboard.core.durable.sagas import undone_by
 from callboard.core.errors import CodecError
 from callboard.core.monitoring.family import ChildView, Remedy, failed_with_child, read_failure, repeats_failure
+from callboard.core.monitoring.refused_jobs import ASK_REFUSED
 from callboard.core.records import JobState
 from callboard.core.scheduling.replacements import successors_of
 from callboard.core.storage.ids import CHILD, flow_of
@@ -21,7 +23,7 @@ from callboard.reads.histories import read_steps
 from callboard.reads.workflows import cause_of, is_flow
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Collection, Iterable, Sequence
 
     from callboard.core.ports import JobStore
     from callboard.core.records import FlowRow, JobRecord
@@ -122,10 +124,24 @@ def remedy_of(store: JobStore, job: JobRecord) -> Remedy:
         undone = undone_by(store, [job.id])
         return Remedy(job, job.id * bool(undone), undone.get(job.id, ""), successor=successor)
     below = _failed_below(store, job)
-    remedy = remedies(store, [job])[job.id]._replace(cause=_cause_among(below), successor=successor)
+    remedy = remedies(store, [job])[job.id]._replace(cause=_cause_among(below), successor=successor,
+                                                     is_refused=bool(refused_among(store, [job.id])))
     if below and not remedy.compensated and (undone := undone_by(store, [one.id for one in below])):
         return remedy._replace(compensated=min(undone), undo=undone[min(undone)])
     return remedy
+
+
+def refused_below(store: JobStore, job_ids: Collection[str]) -> str | None:
+    """Return a refused job that is one of these jobs or workflows, belongs to one, or descends from one."""
+    ids = [entry.id for entry in store.read_entries([ASK_REFUSED]).entries[0]]
+    reached = {job_id: job_id for job_id, state in states_of(store, ids).items() if state is JobState.FAILED}
+    for _ in range(_DEPTH_MAX):
+        for top, refused in reached.items():
+            if top in job_ids or flow_of(top) in job_ids:
+                return refused
+        links = parents_of(store, reached)
+        reached = {links[flow_of(top)].parent: refused for top, refused in reached.items() if flow_of(top) in links}
+    return None
 
 
 def has_listed_cause(store: JobStore, job: JobRecord) -> bool:

@@ -58,7 +58,7 @@ def read_history(store: JobStore, job: JobRecord) -> History:
         found = found._replace(entries=_with_questions(store, job.id, found.entries, stored))
     except CodecError as error:
         left_out.append(f"its questions can't be read: {error.message}")
-    return History(found.entries, tuple(dict.fromkeys([*left_out, *found.left_out])), warnings_in(stored),
+    return History(found.entries, tuple(dict.fromkeys([*left_out, *found.left_out])), warnings_in(stored, job),
                    {} if unreadable else stored, unreadable)
 
 

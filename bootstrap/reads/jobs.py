@@ -232,7 +232,7 @@ def records_by_id(store: JobStore, job_ids: Sequence[str]) -> dict[str, JobRecor
 def views_of(store: JobStore, records: Sequence[JobRecord]) -> list[JobView]:
     """Return the views of jobs, with their parents and warnings."""
     parents = parent_ids(store, [record.id for record in records])
-    warnings = read_warnings(store, [record.id for record in records])
+    warnings = read_warnings(store, records)
     return [view_of(record, parents.get(record.id), warnings.get(record.id, ()))
             for record in with_causes(store, records)]
 

@@ -166,6 +166,10 @@ def _of_store(health: StoreHealth) -> Iterator[Metric]:
     for kind in get_args(WarningKind):
         warning.add_metric([kind], kind in kinds)
     yield warning
+    yield GaugeMetricFamily("callboard_jobs_refused", "Refused jobs that wait for a retry or a cancel; up to 1,000",
+                            value=health.refused.jobs.number)
+    yield GaugeMetricFamily("callboard_jobs_behind_refused", "Jobs that wait for those, as parents or for a serial key",
+                            value=health.refused.behind.number)
     for name, help_text, value in (
             ("snapshot_age_seconds", "A lower bound of the oldest snapshot's age", load.snapshot_s),
             ("pruning_lag_seconds", "For how long pruning has been behind", health.lag_s),

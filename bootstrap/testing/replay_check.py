@@ -125,6 +125,11 @@ class CheckedSteps(JobSteps):
             self._diverge(message + site)
         super().warn(code, name, message)
 
+    def report_arguments(self, name: str, message: str, *, is_fatal: bool) -> None:
+        """See `RunState`. A test reports each changed argument."""
+        del is_fatal
+        self.warn("arguments_changed", name, message)
+
     def check(self) -> None:
         """See `JobSteps`. The job's function has returned."""
         super().check()

@@ -434,7 +434,8 @@ COMMANDS: Final[dict[str, Command]] = {
     "send": Command(Role.OPERATE, _answer, _send, _to_asker),
     "retry": Command(Role.OPERATE, _retry, retry, _to_jobs),
     "cancel": Command(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits ends at once, what runs is "
-                                                                 "stopped.", "fail", typed=True), cancel, _to_jobs),
+                                                                 "stopped, and compensations run.", "fail",
+                                             typed=True), cancel, _to_jobs),
     "forget": Command(Role.DELETE, _of_jobs("forget", "Forget", "Forget {}? That can't be taken back.", "fail",
                                             typed=True), forget, _to_jobs),
 }

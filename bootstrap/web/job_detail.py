@@ -227,6 +227,9 @@ def describe_state(context: PageContext, record: JobRecord) -> str:
     if record.state in _DONE and record.finished_ms is not None:
         ago = f"{span(max(0, context.now.now_ms - record.finished_ms))} ago"
         error = read_error(record.error).kind
+        if family.remedy_for(context, record).is_refused:
+            return (f"It was refused {ago}, and nothing is undone yet. Fix or roll back the code and retry it, or "
+                    "cancel it to undo it.")
         return {JobState.COMPLETED: f"It completed {ago}.", JobState.CANCELLED: f"It was cancelled {ago}."}.get(
             record.state, f"It failed permanently {ago}{f' with {error}' if error else ''}.")
     text = context.reads.get(("why", record.id, context.person.sees),
@@ -248,6 +251,8 @@ def _buttons(context: PageContext, record: JobRecord) -> dict[str, Any]:
 def _actions(context: PageContext, record: JobRecord) -> list[Ask]:
     names: tuple[str, ...] = (("forget",) if record.state is JobState.FAILED else
                               () if record.state in _DONE else ("cancel",))
+    if family.remedy_for(context, record).is_refused:
+        names = ("cancel", *names)
     fields = {"id": record.id, "job": record.id}
     retry = family.retry_buttons(context, record) if record.state is JobState.FAILED else []
     if record.token is not None and waits_to_retry(record):

@@ -3,10 +3,11 @@
 | entry | id | position |
 |---|---|---|
 | a dependent | `~` and the workflow | below -1: its number, its role, and whether it is undone |
-| a mark | `~`, its name, and the job | -1 |
+| a mark | `~`, its name, and the job | -1; 0 for a refusal |
 | a bound child, stored by version 1.0 | the job and a digest of the child's name | 0 |
 
 A leader of version 1.0 takes the data of each for the id of a child to cancel. Where it must not, that is no job's id.
+One of version 1.1 takes a refusal for a child that it can't read, and so postpones the job's end.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ def dependents_in(entries: Sequence[KvEntry]) -> list[Dependent]:
     """Return the dependents among a saga's entries. Raises CodecError."""
     found = {one.flow: one for one in (_dependent_in(entry) for entry in entries if entry.place <= _FIRST_POSITION)}
     for entry in entries:
-        if entry.place == 0:
+        if entry.place == 0 and entry.id != mark_id(entry.line, Mark.REFUSED):
             if not isinstance(flow := decode(entry.data), str):
                 raise CodecError(f"a child of job {entry.line} can't be read: another program has written it")
             found.setdefault(flow, Dependent(flow, entry.line, Role.BOUND))
@@ -78,6 +79,8 @@ def mark_id(job_id: str, mark: Mark) -> str:
 
 def put_mark(job_id: str, mark: Mark) -> Put:
     """Return the write of a mark."""
+    if mark is Mark.REFUSED:
+        return Put(UNDO, mark_id(job_id, mark), encode(None), job_id)
     return Put(UNDO, mark_id(job_id, mark), _NO_JOB, job_id, _MARK_POSITION)
 
 
@@ -88,7 +91,7 @@ def drop_mark(job_id: str, mark: Mark) -> Drop:
 
 def marks_in(entries: Sequence[KvEntry]) -> set[Mark]:
     """Return the marks among a saga's entries."""
-    return {mark for entry in entries if entry.place == _MARK_POSITION
+    return {mark for entry in entries if entry.place in (_MARK_POSITION, 0)
             for mark in Mark if entry.id == mark_id(entry.line, mark)}
 
 

@@ -33,7 +33,7 @@ from callboard.core.execution.run_entries import (
     undone_id,
 )
 from callboard.core.execution.steps import ADDED, OURS, pack_steps, steps_of
-from callboard.core.kv.kinds import AWAITS, DATA, EVENT, PROGRESS, SAGA, STEP
+from callboard.core.kv.kinds import AWAITS, DATA, EVENT, PROGRESS, REFUSED, SAGA, STEP
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Move, Put
 from callboard.core.leader.retry_now import due_now
 from callboard.core.lifecycle import FINISHED, HELD, LIVE, Event
@@ -101,13 +101,14 @@ class StoredJob:
         """Read the entries. Raises CodecError, and NotFound or Conflict if the job has changed meanwhile."""
         # The saga comes before the mark of its compensations, which outlasts it.
         found = store.read_entries([InList(STEP, job.id), InList(EVENT, job.id), ByIds(SAGA, [job.id]),
+                                    ByIds(REFUSED, [job.id]),
                                     ByIds(DATA, [undone_id(job.id), stream_id(job.id), _FORK + job.id])])
         self.store, self.job, self.now_ms = store, job_of(store, job.id), found.now_ms
         if (self.job.ref, self.job.finished_ms) != (job.ref, job.finished_ms):
             raise _changed(job.id)
-        steps, self.events, sagas, data = found.entries
+        steps, self.events, sagas, refusals, data = found.entries
         self.steps, self.data = {one.id: one for one in steps}, {one.id: one for one in data}
-        self.is_saga = bool(sagas)
+        self.is_saga, self.is_refused = bool(sagas), bool(refusals)
         self.pages = memory_in(job.id, steps)
         last = page_id(job.id, len(self.pages) - 1)
         self.page = Expect(STEP, last, self.steps[last].version if last in self.steps else ABSENT)
@@ -174,6 +175,8 @@ def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -
         raise _refused(action, job.id, reason)
     if action == "rerun" and (successor := successors_of(stored.store, [job.id]).get(job.id)):
         raise _refused(action, job.id, f"job {successor} has replaced it: fork it")
+    if action == "fork" and stored.is_refused:
+        raise _refused(action, job.id, "it was refused, and still has its compensations: retry it or rerun it")
     read_body(job.body)
     if not history and is_fork(job.body):
         raise _refused(action, job.id, "it is a fork whose steps were never copied, so all of them would run again: "
@@ -225,7 +228,7 @@ def _failed_below(store: JobStore, children: Sequence[str]) -> list[str]:
 def _refusal_by_entries(stored: StoredJob) -> str:
     if undone_id(stored.job.id) in stored.data:
         return "its compensations have begun, and undo its steps: push a new job"
-    if stored.is_saga and stored.job.state in (JobState.FAILED, JobState.CANCELLED):
+    if stored.is_saga and not stored.is_refused and stored.job.state in (JobState.FAILED, JobState.CANCELLED):
         return "the leader has yet to stop its children or start its compensations: try again in a moment"
     if f"{stored.job.id} returned" in stored.steps:
         return "it has saved job.state, and would change it twice: push a job that corrects the state"

@@ -24,12 +24,12 @@ from callboard.core.execution.run_entries import RETURNED, SAGA_CHECK_MS, TOPIC,
 from callboard.core.kv.kinds import DATA, SAGA, STEP, UNDO
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Cursor, Expect, InList, Put, Scan
-from callboard.core.lifecycle import HELD, LIVE
+from callboard.core.lifecycle import CALLED_OFF, HELD, LIVE
 from callboard.core.limits.wait_lists import is_of_tenant, serial_key
 from callboard.core.monitoring.sleepers import is_asleep
 from callboard.core.records import JobState, NewJob, Step
 from callboard.core.scheduling.stored_cron import job_data, job_in
-from callboard.core.storage.ids import COMPENSATIONS, FLOW_NAME, MEMBER, flow_of, is_compensation, is_member
+from callboard.core.storage.ids import CHILD, COMPENSATIONS, FLOW_NAME, MEMBER, flow_of, is_compensation, is_member
 from callboard.core.storage.job_states import IDS_MAX, in_parts, states_of
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body, plan_of
@@ -107,6 +107,8 @@ def waiting_for_turns(store: JobStore, job_ids: Sequence[str]) -> dict[str, str]
 
 def next_check_ms(job: JobRecord, now_ms: int) -> int:
     """Return the time until a live job is checked again: longer, the longer nothing has happened to it."""
+    if job.state is JobState.FAILED:  # it is refused
+        return PARKED_MS
     quiet_ms = now_ms - max(job.taken_ms or 0, job.history[-1].ended_ms if job.history else 0)
     if job.state in HELD:
         return max(_SOON_MS, min(quiet_ms, SAGA_CHECK_MS))
@@ -219,15 +221,15 @@ def read_due(store: JobStore, epoch: Epoch) -> tuple[list[Saga], int]:
     ids = [entry.id for entry in found.entries[0]]
     # Jobs after their entries, so that a retried job is never undone. Pages last, so that a new job is recognised.
     jobs = {job.id: job for job in store.records(ids)}
-    pages, undone, discards = ({entry.line: entry.version for entry in entries} for entries in store.read_entries([
+    pages, undone, marked = ({entry.line: entry.version for entry in entries} for entries in store.read_entries([
         ByIds(STEP, ids), ByIds(DATA, [undone_id(job_id) for job_id in ids]),
-        ByIds(UNDO, [mark_id(job_id, Mark.DISCARDS) for job_id in ids])]).entries)
+        ByIds(UNDO, [mark_id(job_id, mark) for job_id in ids for mark in (Mark.DISCARDS, Mark.REFUSED)])]).entries)
     idle, active = list[Saga](), list[Saga]()
     for entry in found.entries[0]:
         job = jobs.get(entry.id)
         state = job.state if job is not None and entry.id in pages else JobState.FORGOTTEN
         facts = SagaFacts(state, entry.data == RETURNED, entry.id in undone)
-        (idle if facts.is_live and entry.id not in discards else active).append(
+        (idle if facts.is_live and entry.id not in marked else active).append(
             Saga(entry, job, pages.get(entry.id, ABSENT), facts))
     return [*idle, *(_with_families(store, active) if active else ())], found.now_ms
 
@@ -255,4 +257,15 @@ def _with_families(store: JobStore, sagas: Sequence[Saga]) -> list[Saga]:
             has_compensations=any(entry.place > 0 for entry in entries),
             has_parent=parent is not None and parent.is_cancelled_by_owner and not saga.is_replaced)
         found.append(saga._replace(facts=facts, parent=parent.owner if parent else "", error=errors.get(job_id)))
-    return found
+    return _with_workflows(store, found)
+
+
+def _with_workflows(store: JobStore, sagas: Sequence[Saga]) -> list[Saga]:
+    """Add which refused jobs their workflows have given up. A cancel does not reach a job that has failed."""
+    refused = {saga.entry.id: saga for saga in sagas if Mark.REFUSED in saga.facts.marks and is_member(saga.entry.id)}
+    states = states_of(store, sorted({flow_of(job_id) for job_id in refused}))
+    for job_id, saga in refused.items():
+        # Any other workflow has failed with its job, and may have been pruned since.
+        is_cancelled = job_id.startswith(CHILD) and states.get(flow_of(job_id), JobState.FORGOTTEN) in CALLED_OFF
+        refused[job_id] = saga._replace(facts=saga.facts._replace(is_called_off=is_cancelled or saga.is_replaced))
+    return [refused.get(saga.entry.id, saga) for saga in sagas]

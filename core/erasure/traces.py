@@ -11,7 +11,7 @@ from callboard.core.erasure.entries import PAGE, all_entries, rewrite_entries
 from callboard.core.execution import large_results
 from callboard.core.execution.large_results import LARGE, files_of, kept_in
 from callboard.core.kv.compare_and_set import move_guard
-from callboard.core.kv.kinds import AWAITS, CAUSES, EVENT, REPLACING, SAGA, UNDO, WAKES
+from callboard.core.kv.kinds import AWAITS, CAUSES, EVENT, REFUSED, REPLACING, SAGA, UNDO, WAKES
 from callboard.core.kv.values import ByIds, Change, Drop, Sweep
 from callboard.core.leader.wakeups import Seen, is_on_its_way, wake_up
 from callboard.core.limits.serial import KEPT
@@ -40,7 +40,8 @@ def drop_sagas(store: JobStore, job_ids: Sequence[str]) -> None:
     """Delete the jobs' compensations, so that their ends start none."""
     for part in in_parts(job_ids, PAGE):
         if found := store.read_entries([ByIds(SAGA, part)]).entries[0]:
-            store.apply_changes([Change([Drop(SAGA, entry.id), Sweep(UNDO, entry.id)]) for entry in found])
+            store.apply_changes([Change([Drop(SAGA, entry.id), Sweep(UNDO, entry.id), Drop(REFUSED, entry.id)])
+                                 for entry in found])
 
 
 def wake_parents(store: JobStore, found: JobSearch) -> set[str]:

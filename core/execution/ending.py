@@ -32,6 +32,7 @@ class Mark(Enum):
     REVOKED = "revoked"  # it has completed, and is undone all the same
     DISCARDS = "discards"  # it has discarded children
     KEEPS_TURN = "turn"  # its serial key's turn passes only when it is undone
+    REFUSED = "refused"  # callboard itself has failed it, so its end waits for an operator
 
 
 class Dependent(NamedTuple):
@@ -89,6 +90,7 @@ class SagaFacts(NamedTuple):
         returned: Its function has returned, and no other end was seen since.
         undo_begun: Something was undone, so a retry changes nothing.
         has_parent: A parent's end may still undo it.
+        is_called_off: It is refused, and its workflow has cancelled it or started it anew.
     """
 
     state: JobState
@@ -98,10 +100,13 @@ class SagaFacts(NamedTuple):
     has_compensations: bool = False
     has_parent: bool = False
     dependents: Sequence[DependentState] = ()
+    is_called_off: bool = False
 
     @property
     def is_live(self) -> bool:
-        """True if the job may still complete."""
+        """True if the job may still complete. A refused one does after a retry."""
+        if self.state is JobState.FAILED and Mark.REFUSED in self.marks:
+            return not (self.undo_begun or self.is_called_off)
         return self.state in LIVE and not self.undo_begun
 
 
@@ -111,6 +116,8 @@ class Phase(Enum):
     WATCH = auto()  # its job is live
     WAIT = auto()  # for its dependents
     KEEP = auto()  # until its parent's end
+    END_REFUSAL = auto()  # a refused job was cancelled, or has completed
+    FORGET = auto()  # a refused job was deleted, so its work stays
     COMPENSATE = auto()
     CLOSE = auto()
 
@@ -143,10 +150,17 @@ def needs_undo(saga: SagaFacts) -> bool:
 
 def decide(saga: SagaFacts) -> Decision:
     """Return the next action for a saga."""
+    if Mark.REFUSED in saga.marks and not saga.is_live:
+        is_deleted = saga.state is JobState.FORGOTTEN and not (saga.is_called_off or saga.returned)
+        return Decision(Phase.FORGET if is_deleted else Phase.END_REFUSAL)
     if needs_undo(saga):
         decision = wind_down(saga.dependents)
         is_next = decision.phase is Phase.CLOSE and saga.has_compensations
         return decision._replace(phase=Phase.COMPENSATE) if is_next else decision
+    return _decide_without_undo(saga)
+
+
+def _decide_without_undo(saga: SagaFacts) -> Decision:
     decision = wind_down([one for one in saga.dependents if one.dependent.role is Role.DISCARDED])
     if decision.phase is Phase.WAIT:
         return decision

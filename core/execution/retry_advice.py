@@ -17,7 +17,9 @@ NEVER: Final = math.inf
 _DELAY_MAX_S: Final = 86_400.0
 _ATTRIBUTE: Final = "_callboard_retry_delay_s"
 _PERMANENT_STATUSES: Final = frozenset(range(400, 500)) - {408, 409, 423, 424, 425, 429, 498, 499}
-_PERMANENT_CODES: Final = ("insufficient_quota", "context_length_exceeded")
+_ACCOUNT_STATUSES: Final = (401, 402, 403)
+_NO_QUOTA: Final = "insufficient_quota"
+_PERMANENT_CODES: Final = (_NO_QUOTA, "context_length_exceeded")
 
 
 def attach_advice(error: BaseException, now_s: float) -> None:
@@ -25,11 +27,23 @@ def attach_advice(error: BaseException, now_s: float) -> None:
     found: Any = getattr(error, "headers", None) or getattr(getattr(error, "response", None), "headers", None)
     headers: Mapping[str, str] = found if hasattr(found, "get") else {}
     status, should_retry = getattr(error, "status_code", None), headers.get("x-should-retry")
-    code = getattr(error, "provider_error_code", None) or getattr(error, "code", None)
     if delay_s := _retry_after_s(headers, now_s) or _seconds(getattr(error, "retry_after", None)):
         vars(error)[_ATTRIBUTE] = delay_s
-    elif should_retry != "true" and (code in _PERMANENT_CODES or status in _PERMANENT_STATUSES):
+    elif should_retry != "true" and (_code_of(error) in _PERMANENT_CODES or status in _PERMANENT_STATUSES):
         vars(error)[_ATTRIBUTE] = NEVER
+
+
+def allow_retry_of_account_error(error: BaseException) -> bool:
+    """Take back the advice never to retry if a new key or a payment may mend the error. Return True if it did."""
+    is_of_account = getattr(error, "status_code", None) in _ACCOUNT_STATUSES or _code_of(error) == _NO_QUOTA
+    if not is_of_account or vars(error).get(_ATTRIBUTE) != NEVER:
+        return False
+    del vars(error)[_ATTRIBUTE]
+    return True
+
+
+def _code_of(error: BaseException) -> object:
+    return getattr(error, "provider_error_code", None) or getattr(error, "code", None)
 
 
 def advised_delay_s(errors: Iterable[BaseException]) -> float:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import date, time, timedelta
 from enum import Enum
 from functools import lru_cache
@@ -14,7 +15,7 @@ from callboard.core.job import Job
 from callboard.core.records import Token
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Collection, Mapping
 
 VALUES_MAX: Final = 1_000
 """The number of values that are compared within one argument. Beyond it, only lengths count."""
@@ -24,12 +25,16 @@ _SCALARS: Final = frozenset({type(None), bool, float})
 _PRINTABLE: Final = frozenset({"UUID", "Decimal", "PosixPath", "WindowsPath"})
 """By name, since a worker process need not import them."""
 IGNORED: Final = bytes(4)
-"""The checksum of an argument that the step itself has changed, such as a cache or a client's counter."""
+"""The checksum of an argument that a step has changed, such as a cache or a client's counter."""
 CONTAINERS: Final = frozenset({dict, list, set, frozenset, tuple})
 _ROW_MODULES: Final = ("sqlalchemy.", "sqlite3", "asyncpg")
 _RECORD_MARKS: Final = ("__dataclass_fields__", "__pydantic_fields__", "_sa_class_manager", "_get_pk_val")
 _ID_FIELDS: Final = frozenset({"id", "pk", "uuid", "key", "number", "name"})
 _OPAQUE: Final = "?"
+SELF: Final = "self"
+"""The name under which the object of a method is compared."""
+_WORD: Final = re.compile(r"(?i)[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[^\W_]+")
+"""A UUID is one word, although a part of it may have only digits."""
 
 
 class Difference(NamedTuple):
@@ -37,10 +42,12 @@ class Difference(NamedTuple):
 
     Attributes:
         changed: The arguments that have another value.
+        doubtful: Those for which that may be harmless: the step has changed them, or they are a method's object.
         has_other_names: Arguments were added or left out, as by new code.
     """
 
     changed: list[str]
+    doubtful: list[str]
     has_other_names: bool
 
 
@@ -130,8 +137,13 @@ def _is_default(value: object, default: object) -> bool:
     return value is default or (kind is type(default) and kind in (str, bytes, int, float) and value == default)
 
 
-def identity(value: Any) -> bytes:
-    """Return a checksum of the fields that identify a record or dict, or `IGNORED` if it has none."""
+def is_numbered(name: str) -> bool:
+    """Return True if a call's name has a number as a word, as `pay 3` and `page-3` have, and `s3` has not."""
+    return any(word.isdecimal() for word in _WORD.findall(name))
+
+
+def _checksum_of_1_1(value: Any) -> bytes:
+    """Return what version 1.1 stored for an argument that a step had changed. It is only read."""
     fields: Any = value if type(value) is dict else record_fields(value) if is_record(value) else {}
     ids = {name: part for name, part in list(islice(fields.items(), _ARGUMENTS_MAX))
            if type(name) is str and (name in _ID_FIELDS or name.endswith("_id"))}
@@ -149,9 +161,10 @@ def child_arguments(what: object) -> Mapping[str, object]:
     return what.arguments if isinstance(what, BoundJob) else what.payload if isinstance(what, Job) else {}
 
 
-def pack_checksums(found: Mapping[str, bytes]) -> bytes:
-    """Encode checksums in eight bytes each."""
-    return b"".join([_short(name) + checksum for name, checksum in found.items()])
+def pack_checksums(found: Mapping[str, bytes], mutated: Collection[str] = ()) -> bytes:
+    """Encode checksums in eight bytes each. An argument that the step has changed follows again, as `IGNORED`."""
+    pairs = [*found.items(), *[(name, IGNORED) for name in mutated]]
+    return b"".join([_short(name) + checksum for name, checksum in pairs])
 
 
 @lru_cache(maxsize=1024)
@@ -159,9 +172,13 @@ def _short(name: str) -> bytes:
     return crc32(name.encode(errors="surrogatepass")).to_bytes(4)
 
 
-def difference(stored: bytes, found: Mapping[str, bytes], identities: Mapping[str, bytes]) -> Difference:
-    """Compare a call's checksums with the stored ones. A changed argument has its identity or `IGNORED` there."""
-    before = {stored[at : at + 4]: stored[at + 4 : at + 8] for at in range(0, len(stored), 8)}
-    return Difference([name for name, checksum in found.items()
-                       if before.get(_short(name), IGNORED) not in (checksum, IGNORED, identities.get(name))],
-                      before.keys() != set(map(_short, found)))
+def difference(stored: bytes, found: Mapping[str, bytes], values: Mapping[str, object]) -> Difference:
+    """Compare the checksums of a call's values with the stored ones."""
+    pairs = [(stored[at : at + 4], stored[at + 4 : at + 8]) for at in range(0, len(stored), 8)]
+    first, last = dict(reversed(pairs)), dict(pairs)
+    other = [name for name, checksum in found.items()
+             if (before := first.get(_short(name), IGNORED)) not in (checksum, IGNORED)
+             and before != _checksum_of_1_1(values.get(name))]
+    doubtful = [name for name in other if name == SELF or last[_short(name)] == IGNORED]
+    names = first.keys() ^ set(map(_short, found))
+    return Difference([name for name in other if name not in doubtful], doubtful, bool(names - {_short(SELF)}))

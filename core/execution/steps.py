@@ -112,6 +112,9 @@ def encode_step(name: str, function: Callable[..., Any], value: object) -> bytes
         kind, called = type(value).__name__, getattr(function, "__name__", "the function")
         remedy = (f"annotate it (`def {called}(...) -> {kind}`)" if annotation is None and as_itself(value) else
                   "return plain data (numbers, strings, bytes, lists, dicts, aware datetimes), such as an id")
+        if called == "<lambda>" and as_itself(value):
+            remedy = (f"a lambda has no return annotation, so pass a function with `-> {kind}` itself, as in "
+                      "job.step(name, function, argument)")
         raise Unserialisable(f"{what} can't be kept, a {kind}: {error.cause or error}; {remedy}",
                              cause=error) from error
 

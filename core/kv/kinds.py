@@ -53,6 +53,8 @@ CAUSES: Final = "causes"
 SAGA: Final = "saga"
 UNDO: Final = "undo"
 """See `core/durable/sagas.py`."""
+REFUSED: Final = "refused"
+"""See `core/durable/refusals.py`."""
 REPLACING: Final = "replacing"
 """See `core/scheduling/replacements.py`."""
 STATE: Final = "state"
@@ -86,6 +88,7 @@ KINDS: Final = {
     APPROVAL: Kind(Owner.JOB, End.AFTER_USE),
     SAGA: Kind(Owner.JOB, End.AFTER_USE),
     UNDO: Kind(Owner.JOB, End.AFTER_USE),
+    REFUSED: Kind(Owner.JOB, End.AFTER_USE),
     REPLACING: Kind(Owner.JOB, End.AFTER_USE),
     "holds": Kind(Owner.JOB, End.AFTER_USE),
     "turn": Kind(Owner.JOB, End.AFTER_USE),

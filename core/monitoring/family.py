@@ -53,6 +53,7 @@ class Remedy(NamedTuple):
         undo: The workflow that runs those compensations; empty if its id is encrypted.
         cause: The child or step whose own failure has made this job fail.
         successor: The job that has replaced it.
+        is_refused: Nothing is undone until it is cancelled.
     """
 
     retry: JobRecord
@@ -60,6 +61,7 @@ class Remedy(NamedTuple):
     undo: str = ""
     cause: str = ""
     successor: str = ""
+    is_refused: bool = False
 
 
 class Failure(NamedTuple):
@@ -104,6 +106,11 @@ def describe_progress(child: ChildView, *, with_message: bool = False) -> str:
 
 def describe_remedy(job_id: str, remedy: Remedy, *, hints: bool = True) -> str:
     """Return the advice for a failed job. Without `hints`, a command appears only if it is the whole advice."""
+    if remedy.is_refused:
+        retry = f"fix or roll back the code, and `callboard failed retry {shlex.quote(remedy.retry.id)}` goes on"
+        if remedy.successor:
+            retry = f"job {remedy.successor} has replaced it"
+        return f"it was refused, so nothing is undone yet: {retry}; `callboard cancel {shlex.quote(job_id)}` undoes it"
     if remedy.successor:
         return f"job {remedy.successor} has replaced it" + ", and compensations have begun" * bool(remedy.compensated)
     if remedy.compensated:

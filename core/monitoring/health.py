@@ -86,14 +86,15 @@ class Alert:
 
     Attributes:
         kind: "failed", "backlog", "processing", or "unknown" for jobs that no live node defines or can decrypt.
-            For its store: "snapshot", "pruning", "connections" or "memory".
+            For its store: "snapshot", "pruning", "connections", "memory" or "refused".
         count: The number of jobs, or the store's measured value.
         threshold: The exceeded threshold.
         status: "warning" or "critical".
         text: The cause and remedy of a store's alert.
     """
 
-    kind: Literal["failed", "backlog", "processing", "unknown", "snapshot", "pruning", "connections", "memory"]
+    kind: Literal["failed", "backlog", "processing", "unknown", "snapshot", "pruning", "connections", "memory",
+                  "refused"]
     count: int
     threshold: int
     status: Status

@@ -52,6 +52,7 @@ class Situation(NamedTuple):
     approvals: Total = Total()
     long_waits: bool = False
     store_warnings: int = 0
+    refused: int = 0
 
 
 def summary(now: Situation) -> str:
@@ -59,6 +60,7 @@ def summary(now: Situation) -> str:
     is_led, approvals = bool(now.nodes) and now.has_leader, now.approvals.number
     clauses = [text for applies, text in (
         (not is_led, "No node leads" if now.nodes else "No node runs"),
+        (now.refused, "A refused job needs a decision" if now.refused == 1 else "Refused jobs need a decision"),
         (now.failed, f"{now.failed:,} {'job has' if now.failed == 1 else 'jobs have'} failed"),
         (now.waiting and not is_led, f"{now.waiting:,} {'job waits' if now.waiting == 1 else 'jobs wait'}"),
         (now.failing and is_led, "Most recent runs failed"),
@@ -70,7 +72,8 @@ def summary(now: Situation) -> str:
     if not clauses:
         keeps_up = "No queue is behind." if now.long_waits else "All queues keep up."
         return keeps_up if now.queues else "There are no jobs yet."
-    later = (text.lower() if text.startswith(("Most recent ", "The store ")) else text for text in clauses[1:])
+    later = (text.lower() if text.startswith(("Most recent ", "The store ", "A refused ", "Refused jobs ")) else text
+             for text in clauses[1:])
     *first, last = [clauses[0], *later][:_CLAUSES_MAX]
     return f"{', '.join(first)}, and {last}." if first else f"{last}."
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from callboard.core.errors import QueueError
 from callboard.core.kv.values import ByIds, Change, Drop, Put
+from callboard.core.monitoring.refused_jobs import ASK_REFUSED, RefusedJobs, count_refused
 from callboard.core.ports.upkeep import ServerLoad
 from callboard.core.storage.stored_retention import ASK_RULES, LEADER_LIST, RETENTION, settings_in
 from callboard.core.text.printable import printable, span
@@ -17,7 +18,7 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
 
-WarningKind = Literal["snapshot", "pruning", "connections", "memory"]
+WarningKind = Literal["snapshot", "pruning", "connections", "memory", "refused"]
 SNAPSHOT_MAX_S: Final = 300
 LAG_MAX_S: Final = 300
 SHARE_MAX: Final = 0.85
@@ -29,11 +30,11 @@ ASK_LAG: Final = ByIds(RETENTION, (_LAG,))
 
 @dataclass(frozen=True, slots=True)
 class StoreWarning:
-    """A condition that will slow the store down or stop it.
+    """A condition that will slow the store down or stop it, or refused jobs that wait for an operator.
 
     Attributes:
-        kind: "snapshot" (deleted rows can't be cleaned up), "pruning", "connections" or "memory".
-        value: The measured seconds, rows, connections or bytes.
+        kind: "snapshot" (deleted rows can't be cleaned up), "pruning", "connections", "memory" or "refused".
+        value: The measured seconds, rows, connections, bytes or jobs.
         threshold: The value from which it is reported.
         text: The cause and the remedy.
     """
@@ -50,10 +51,13 @@ class StoreHealth(NamedTuple):
     load: ServerLoad
     lag_s: float = 0.0
     unreadable_rules: int = 0
+    refused: RefusedJobs = RefusedJobs()
 
     def warnings(self) -> Iterator[StoreWarning]:
         """Yield at most one warning of each kind."""
         load = self.load
+        if self.refused.jobs.number:
+            yield StoreWarning("refused", self.refused.jobs.number, 1, self.refused.describe())
         if load.snapshot_holder and load.snapshot_s >= SNAPSHOT_MAX_S:
             yield StoreWarning("snapshot", round(load.snapshot_s), SNAPSHOT_MAX_S, (
                 f"{printable(load.snapshot_holder)} has held a snapshot for at least {span(load.snapshot_s * 1000)}: "
@@ -81,18 +85,20 @@ class StoreHealth(NamedTuple):
 
 def read_health(store: JobStore) -> StoreHealth:
     """Read the store's health, at a cost that does not depend on its size. Raises StoreUnavailable."""
-    found = store.read_entries([ASK_RULES, ASK_LAG])
-    rules, lag = found.entries
-    return health_with(store, lag, found.now_ms, settings_in(rules).unreadable)
+    found = store.read_entries([ASK_RULES, ASK_LAG, ASK_REFUSED])
+    rules, lag, refused = found.entries
+    return health_with(store, lag, found.now_ms, settings_in(rules).unreadable, refused)
 
 
-def health_with(store: JobStore, lag: Sequence[KvEntry], now_ms: int, unreadable_rules: int) -> StoreHealth:
-    """Return the store's health, given the answer to ASK_LAG."""
+def health_with(store: JobStore, lag: Sequence[KvEntry], now_ms: int, unreadable_rules: int,
+                refused: Sequence[KvEntry]) -> StoreHealth:
+    """Return the store's health, given the answers to ASK_LAG and ASK_REFUSED."""
     try:
         load = store.server_load()
     except QueueError as error:
         load = ServerLoad(unchecked=f"the server's statistics can't be read: {error.message}")
-    return StoreHealth(load, max(0, now_ms - lag[0].place) / 1000 if lag else 0.0, unreadable_rules)
+    return StoreHealth(load, max(0, now_ms - lag[0].place) / 1000 if lag else 0.0, unreadable_rules,
+                       count_refused(store, refused))
 
 
 def lag_change(since_ms: int | None) -> Change:

@@ -141,7 +141,8 @@ def _ended(job: JobRecord, around: WaitContext) -> Reason:
         JobState.CANCELLED: f"it was cancelled {when}{_because(job)}",
     }
     how = text.get(job.state, "an operator purged or forgot it")
-    return Reason(job.state.name.lower(), f"it does not wait: {how}{advice}" if around.hints else how)
+    start = "it waits for your decision: " if remedy.is_refused else "it does not wait: "
+    return Reason(job.state.name.lower(), f"{start}{how}{advice}" if around.hints else how)
 
 
 def _delayed(job: JobRecord, around: WaitContext) -> Reason:

@@ -12,10 +12,11 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.records import JobState
+from callboard.core.storage.ids import id_at
 from callboard.core.storage.retention import STORE, RetentionSettings, pinned_ms
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
     from callboard.core.storage.retention import Retention
 
@@ -55,6 +56,20 @@ class EndedQuery(NamedTuple):
     after: Position
     until_ms: int
     limit: int
+
+
+class Spared(NamedTuple):
+    """The failed jobs that stay: refused ones, and any that ended after those were read."""
+
+    job_ids: Collection[str]
+    read_ms: int
+
+    def until_ms(self, row: Ended, now_ms: int) -> int:
+        """Return when to look at a range again if it stays, else 0. A failed job has a range of its own."""
+        ended_ms, _, till = row.position
+        if self.job_ids and id_at(row.id, till - 1) in self.job_ids:
+            return now_ms + _RESCAN_MIN_S * 1000
+        return now_ms + 1 if ended_ms > self.read_ms else 0
 
 
 class _Limits(NamedTuple):
@@ -99,6 +114,7 @@ class Lane:
         self._excess: dict[str, int] = {}
         self._kept, self._is_cut = _Segment(START, START, 0, {}), False
         self.chosen: list[Ended] = []
+        self.spared: Spared | None = None
         self.span_s = math.inf  # between the ends of the last batch's first and last job, if more follow
 
     def begin(self, limits: Mapping[str, _Limits], counts: Mapping[str, int], now_ms: int, limit: int) -> None:
@@ -140,6 +156,8 @@ class Lane:
                 break
             last, rule = row.position, row.queue if row.queue in excess else STORE
             limits, pin_ms = self._limits[rule], pinned_ms(row.result_ttl_ms)
+            if self.spared is not None:
+                pin_ms = max(pin_ms, self.spared.until_ms(row, now_ms) - ended_ms)
             by_age, by_number = ended_ms + max(limits.age_ms + 1, pin_ms), ended_ms + max(limits.min_age_ms, pin_ms)
             jobs = row.jobs if by_age <= now_ms else min(row.jobs, excess[rule]) if by_number <= now_ms else 0
             if jobs > 0:

@@ -93,6 +93,13 @@ groups:
         annotations:
           summary: "The processes of {{ $value | humanize }} jobs {{ $labels.name }} ended under them: too little memory?"
           remedy: "callboard events --event job.lost"
+      - alert: CallboardJobsRefused
+        expr: max(last_over_time(callboard_store_warning{kind="refused"}[3m])) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Refused jobs wait for a retry or a cancel."
+          remedy: "callboard doctor names the cause"
       - alert: CallboardSnapshotHeld
         expr: max(last_over_time(callboard_store_warning{kind="snapshot"}[3m])) == 1
         for: 5m

@@ -30,11 +30,18 @@ def test_job_holds_no_slot_until_retry_after(lab, real, provider, model_step):
 @with_and_without_attempts
 @pytest.mark.parametrize("failure", [Failure(400), Failure(401), Failure(429, code="insufficient_quota")], ids=str)
 def test_refused_request_is_repeated_only_by_an_operator(lab, real, provider, model_step, failure):
-    lab.twice(partial(output, real, real.model(["Hello", failure].pop), model_step=model_step))
+    lab.twice(partial(output, real, real.model(["Hello", failure].pop), model_step=model_step),
+              strict=failure.status != 400)
     lab.refused(str(failure.status))
     assert len(provider.requests) == 1
     lab.queue.failed.retry(lab.id)
     assert lab.finish() == "Hello"
+
+
+@pytest.mark.parametrize("failure", [Failure(401), Failure(429, code="insufficient_quota")], ids=str)
+def test_job_that_is_not_strict_retries_after_a_refused_key(lab, real, failure):
+    lab.twice(partial(output, real, real.model(["Hello", failure].pop)), strict=False)
+    assert (lab.finish(), [one.code for one in lab.queue.job(lab.id).warnings]) == ("Hello", ["provider_refused"])
 
 
 @with_and_without_attempts

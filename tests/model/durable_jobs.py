@@ -71,6 +71,8 @@ class Run:
         self.seen.append(value)
 
     def caught(self, error):
+        if isinstance(error, Snooze | TimeLimitExceeded) and (self.main_task is None or isinstance(error, Snooze)):
+            self.call("effect", "sees the stop")
         match error:
             case DeclinedError(reason=Reason(call=number)):
                 self.saw(f"Declined {number}")

@@ -5,6 +5,7 @@ It has no store, no clock and no leader. A sleep passes in place, and a child is
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from itertools import count as counter
@@ -12,11 +13,12 @@ from itertools import product
 from typing import NamedTuple
 
 import durable_programs as programs
-from durable_programs import FOLLOWER, JOB_ATTEMPTS, ROUNDS, STOPPED, Point, Step
+from durable_programs import FOLLOWER, JOB_ATTEMPTS, OPERATOR, ROUNDS, STOPPED, Point, Step
 
 OPERATIONS = ("cancel", "cancel main", "purge", "prune", "retry", "reuse id")
 RUNNING = ("crash", "timeout", *OPERATIONS)
 RESTARTS = ("fork", "rerun")
+CAUGHT_STOPS_MAX = 10
 
 
 class Cue(NamedTuple):
@@ -37,6 +39,10 @@ class Error(Exception):
 
 class Stop(BaseException):
     """A cancel, timeout or snooze on its way through the job's code."""
+
+    def __init__(self, *, is_exception=False):
+        super().__init__()
+        self.is_exception = is_exception  # `except Exception` sees it
 
 
 class Abort(BaseException):
@@ -62,6 +68,7 @@ class Run:
     has_returned: bool = False
     emitted: int = 0
     cleanups: int = 0
+    skipped: int = 0
     stop: str = ""
     refused: bool = False
     unawaited: bool = False
@@ -83,6 +90,7 @@ class Record:
         self.inbox, self.takes = [], []
         self.has_saved = self.undone = self.retried = self.is_first = False
         self.published, self.is_replaced = None, False
+        self.attempt = 1
         self.ending = [label, label + STOPPED]  # the jobs that its ending has waited for or run
 
     @property
@@ -98,6 +106,7 @@ class Model:
         order: (job, n, other, m): the job's first n effects come before the other's effect with index m.
         points: The points that were reached, each with the disturbances whose outcome is determined there.
         restarts: The forks and reruns that can be a program's last disturbance, each with its point.
+        may_be_refused: The refused jobs without a parent or compensations. Whether they wait for a cancel is open.
         restarted: The step that one started from, and the names that it kept.
     """
 
@@ -105,7 +114,7 @@ class Model:
         self.program, self.jobs, self.numbers = program, {}, counter()
         self.effects, self.order, self.rows, self.state = defaultdict(list), [], [], {}
         self.points, self.cues, self.operations = {}, {}, []
-        self.restarts, self.restarted = [], None
+        self.restarts, self.restarted, self.may_be_refused = [], None, set()
         self.reused = self.races_on_retry = self.has_race = self.ended_before_child = False
         self.main = self.push("main", program.main)
         follower = self.push("follower", FOLLOWER) if program.serial else None
@@ -162,8 +171,9 @@ class Model:
         for action in chosen:
             if action not in (*self.points[point], "lose"):
                 return
-            self.operate(action, job, is_running="crash" in actions)
-            more = action in OPERATIONS and (job.state == "live" or "crash" not in actions)
+            self.operate("resume" if (phase, action) == ("refused", "retry") else action, job,
+                         is_running="crash" in actions)
+            more = action in OPERATIONS and phase != "refused" and (job.state == "live" or "crash" not in actions)
             self.points[point] = self.determined(job, phase, actions) if more else []
         stops = "timeout" in chosen or (was_live and job.state != "live")
         if chosen:
@@ -184,6 +194,8 @@ class Model:
         is_beside_others = job.code is FOLLOWER or job.role == "released" or (is_undo and main.state == "live")
         if self.reused or has_orphan or is_beside_others:
             return [action for action in actions if action not in OPERATIONS or action == "prune"]
+        if phase == "refused":
+            return list(actions)
         possible = {
             "cancel": not is_undo and job.state == "live",
             "cancel main": job is not main and main.state == "live",
@@ -206,6 +218,8 @@ class Model:
                 self.operations.append("retry refused" if main.undone or main.is_replaced else "retried")
                 if self.operations[-1] == "retried":
                     self.retry(main)
+            case "resume":  # E8
+                self.retry(job)
             case "reuse id":  # the operator forgets a failed job first. Any other id that is known makes no job.
                 if main.state in ("failed", "gone"):
                     main.state, self.reused = "gone", True
@@ -228,7 +242,7 @@ class Model:
                     self.cancel(child)
 
     def retry(self, job):
-        job.state, job.attempts, job.run = "live", 0, Run({})
+        job.state, job.attempts, job.attempt, job.run = "live", 0, 1, Run({})
         job.step_attempts.clear()
         for child in job.children.values():
             child.retried = True
@@ -288,11 +302,33 @@ class Model:
                 return
             if outcome in ("error", "crash", "timeout"):  # R4
                 job.attempts += 1
+                job.attempt += 1
             if outcome == "permanent" or job.attempts >= JOB_ATTEMPTS:
                 job.state = "failed"
+                if outcome == "permanent" and run.refused and not job.undone:
+                    self.await_operator(job)
             elif outcome == "returned":  # E1
                 job.has_saved = run.state != self.state
                 job.state, job.result, self.state = "completed", run.seen, run.state
+
+    def await_operator(self, job):  # E8: the operator retries the job, or else cancels it
+        if not (job.parent or job.compensations):
+            self.may_be_refused.add(job.label)
+            return
+        keeps_order = job.parent or job.code.strict or not self.program.serial
+        self.point(job, "refused", "", ["prune", "retry"] if keeps_order else ["prune"])
+        if job.state == "failed":
+            self.effects[job.label + OPERATOR].append("cancel")
+            job.ending.append(job.label + OPERATOR)
+            if job.parent and job.parent.state == "live" and job.role != "released":
+                self.after([job.label + OPERATOR], job.parent.label)
+
+    def is_final(self, job, error):  # R3
+        if error.kind != "JobFailed":
+            return error.permanent
+        if {job.attempt - 1, job.attempt} & set(map(int, re.findall(r"\d+", error.call))):
+            return False
+        return job.code.strict
 
     def run_once(self, job, run):
         del job.stream[max((at + 1 for at, (step, _) in enumerate(job.stream) if step), default=0):]  # V4
@@ -306,7 +342,7 @@ class Model:
                 job.published = run.published or job.published
             self.point(job, "raised", str(self.effects[job.label].count("hook rolls back") + 1), ["crash"])
             self.effect(job, "hook rolls back")
-            if run.refused or (not is_stop and error.permanent):
+            if run.refused or (not is_stop and self.is_final(job, error)):
                 return "permanent"
             if is_stop and job.code.hook == "swallows" and not (run.is_durable or job.code.strict):
                 run.seen = None
@@ -403,9 +439,9 @@ class Model:
                 try:
                     self.block(job, statement.body, suffix)
                 except (Error, Stop) as error:
-                    if isinstance(error, Stop) and not statement.catches_stop:  # S1
+                    if isinstance(error, Stop) and not (statement.catches_stop or error.is_exception):  # S1
                         raise
-                    job.run.seen.append(getattr(error, "kind", "CancelledError"))
+                    self.catch(job, error)
                     self.block(job, statement.handler, suffix)
             case programs.Finally():
                 try:
@@ -414,6 +450,12 @@ class Model:
                     self.clean_up(job, statement, suffix)
                     raise
                 self.clean_up(job, statement, suffix)
+
+    def catch(self, job, error):
+        is_stop = isinstance(error, Stop) or error.kind == "TimeLimitExceeded"
+        if is_stop and (job.run.stop == "snooze" or not job.code.is_async):  # else asyncio may make it a cancel
+            self.effect(job, "sees the stop")
+        job.run.seen.append(getattr(error, "kind", "CancelledError"))
 
     def clean_up(self, job, statement, suffix):
         job.run.cleanups += 1
@@ -432,11 +474,15 @@ class Model:
             self.refuse(job)
         job.warnings.add(code)
 
+    def stop(self, job):  # S1
+        return Stop(is_exception=not job.code.strict and job.run.skipped <= CAUGHT_STOPS_MAX)
+
     def begin_call(self, job, name):
         run = job.run
         run.is_durable = True
         if run.stop and not run.cleanups and not run.refused:  # S2
-            raise Stop
+            run.skipped += 1
+            raise self.stop(job)
         if run.refused or job.undone or (run.unawaited and not run.stop) or name in run.names:
             self.refuse(job)
         run.names.add(name)
@@ -492,7 +538,9 @@ class Model:
         except Stop:  # S3
             job.step_attempts[name] += 1
             self.interrupt(job, step, name)
-            raise
+            if job.code.is_async and not step.is_stopped_by_error:
+                raise
+            raise self.stop(job) from None
         if count <= step.fails and step.has_timer:
             self.has_race |= job.run.stop == "timeout"  # cleanup that takes so long is killed
             self.interrupt(job, step, name)
@@ -508,7 +556,7 @@ class Model:
             return
         if step.by == "snooze":
             job.run.stop = job.run.stop or "snooze"
-            raise Stop
+            raise self.stop(job)
         job.step_attempts[name] += 1
         if step.by == "wait_for" or not step.attempts:
             self.fail(job, Error("TimeoutError" if step.has_timer else f"Declined {count}", name))
@@ -533,11 +581,14 @@ class Model:
         self.warn(job, "step_options_ignored")
         job.results[name] = None
 
-    def drift(self, job, _, name):  # W3
+    def drift(self, job, statement, name):  # W3
+        name += " 7" * statement.numbered
         argument, is_stored = self.effects[job.label].count(name), name in job.results
         value = self.step(job, Step(name), name)
         if is_stored and value != f"{name}#{argument + 1}":
-            self.warn(job, "arguments_changed")
+            if statement.explicit and re.search(r"\b\d+\b", name):
+                self.warn(job, "arguments_changed")
+            job.warnings.add("arguments_changed")
         is_new = f"replay {name}" not in job.waits
         self.begin_wait(job, f"replay {name}")
         if is_new:
@@ -666,7 +717,7 @@ class Model:
         self.wake(job)
         if child.state != "completed":
             job.ending.append(child.label)
-            self.fail(job, Error("JobFailed", name, permanent=True))
+            self.fail(job, Error("JobFailed", name))
         self.after([child.label], job.label)
         job.results[name] = child.result
 

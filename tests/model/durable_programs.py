@@ -10,6 +10,8 @@ ALWAYS = 99
 JOB_ATTEMPTS = 2
 STOPPED = " (stopped work)"
 """Added to a job's label for the last effects of its interrupted steps, which may come from a thread."""
+OPERATOR = " (operator)"
+"""Added to a job's label for the cancel by which the operator ends its refusal."""
 ROUNDS = (".0", ".1")
 """The suffixes of the names within a loop."""
 
@@ -36,6 +38,11 @@ class Step(Statement):
         return self.function == "plain" and (self.transaction or self.by != "wait_for")
 
     @property
+    def is_stopped_by_error(self):
+        """False if an async job's stop leaves it as asyncio's `CancelledError`."""
+        return not self.transaction if self.blocks else self.swallows and self.function == "async"
+
+    @property
     def has_timer(self):
         return self.by in ("timeout", "wait_for")
 
@@ -50,6 +57,9 @@ class Miswritten(Statement):
 @dataclass(frozen=True)
 class Drift(Statement):
     """A step whose argument is a query that the step itself changes, and then a replay."""
+
+    numbered: bool = False  # its name has a number as a word, as all names in a loop have
+    explicit: bool = True  # else it is a lambda's default
 
 
 @dataclass(frozen=True)
@@ -223,7 +233,8 @@ class Generator:
         return tuple(block)
 
     def statement(self, kind, job, depth, kinds):
-        name = f"{kind.__name__.lower()}{next(self.numbers)}"
+        number = next(self.numbers)
+        name = f"{kind.__name__.lower()}{number}"
 
         def block(least=1, without=()):
             return self.block(job, depth, [kind for kind in kinds if kind not in without], least)
@@ -234,6 +245,7 @@ class Generator:
             Receive: lambda: Receive(name, self.pick("early", "late", "late", "never"), self.chance(0.6),
                                      self.pick("receive", "wait_first", *["wait_for"] * job.is_async),
                                      self.pick("", "approved", "approved")),
+            Drift: lambda: Drift(name, numbered=number % 3 > 0, explicit=number % 4 > 0),
             Take: lambda: Take(name, self.pick(1, 1, 2), self.pick(0, 1, 3), self.chance(0.5)),
             Compensate: lambda: Compensate(name, self.pick(0, 0, 0, 1, ALWAYS)),
             Raise: lambda: Raise(name, self.chance(0.3), self.pick(1, 2, ALWAYS)),

@@ -76,8 +76,11 @@ class Writer:
         return [{"lambda": self.call("step", name, "lambda: charge()"), "direct": "charge()",
                  "unawaited": f"job.astep({name}, charge)"}[statement.form]]
 
-    def drift(self, _, name):
-        return [self.call("step", name, f"run.step({name})", f"run.count({name})"),
+    def drift(self, statement, name):
+        name += " + ' 7'" * statement.numbered
+        function, argument = f"run.step({name})", f"run.count({name})"
+        call = f"{function}, {argument}" if statement.explicit else f"lambda n={argument}, f={function}: f(n)"
+        return [self.call("step", name, call),
                 self.call("receive", f"run.gate('replay ' + {name})")]
 
     def sleep(self, _, name):

@@ -9,14 +9,16 @@ from typing import NamedTuple
 
 from durable_jobs import DEFINITIONS, TIMEOUTS_S, definition_name
 from durable_model import OPERATIONS, RESTARTS
-from durable_programs import FOLLOWER, STOPPED, Job, Point, Race, parts_of
+from durable_programs import FOLLOWER, OPERATOR, STOPPED, Job, Point, Race, parts_of
 from durable_source import function_of
 
 import callboard
 from callboard.core.errors import Conflict
+from callboard.core.kv.values import ByIds
 
 ASLEEP = ("delayed", "waiting")
 ENDED = ("completed", "failed", "cancelled", "gone")
+UNMODELLED_WARNINGS = {"step_skipped", "child_not_retried"}
 SPARED = "spared"
 """The queue of the follower and the reuser, which is never purged."""
 
@@ -49,6 +51,9 @@ class World:
     def status(self, label):
         state = self.queue.store.job_states([job_id := self.ids.get(label, "unknown")]).get(job_id)
         is_gone = state is None or state.name == "FORGOTTEN" or (label == "main" and "reuser" in self.ids)
+        if not is_gone and state.name == "FAILED" and self.queue.store.read_entries(
+                [ByIds("refused", [job_id])]).entries[0]:
+            return "refused"
         return "gone" if is_gone else state.name.lower()
 
     # Calls of the jobs
@@ -117,7 +122,7 @@ class World:
         self.reached.add(point)
         actions = self.program.actions_at(point)
         if operations := [action for action in actions if action in OPERATIONS + RESTARTS]:
-            if phase not in ("pushed", "ended"):
+            if phase not in ("pushed", "ended", "refused"):
                 self.wait_until(lambda: self.has_caught_up(label, cue), f"all is done that precedes {point}")
             self.operate_all(operations, point)
         return "crash" if "crash" in actions else "stop" * cue.stops_job
@@ -167,18 +172,24 @@ class World:
             case "prune":
                 self.queue.store.prune_finished()
             case "retry":
-                self.replace()
-                try:
-                    self.queue.failed.retry(self.name)
-                    self.operations.append("retried")
-                except Conflict:
-                    self.operations.append("retry refused")
+                self.retry(label)
             case "fork" | "rerun":
                 self.restart(action, *self.model.restarted)
             case "reuse id":
                 if self.status("main") == "failed":
                     self.queue.failed.forget(self.name)
                 self.push("reuser", self.name, SPARED)
+
+    def retry(self, label):
+        if self.status(label) == "refused":
+            self.queue.failed.retry(self.ids[label])
+            return
+        self.replace()
+        try:
+            self.queue.failed.retry(self.name)
+            self.operations.append("retried")
+        except Conflict:
+            self.operations.append("retry refused")
 
     def restart(self, action, step, kept):
         new_id, own = self.name + "-fork" * (action == "fork"), {one for one in self.sent if one[0] == self.name}
@@ -213,7 +224,19 @@ class World:
                 if self.reach(*question.point) != "stop" and question.event:
                     self.send(question)
                 return True
-        return False
+        return any(map(self.end_refusal, list(self.ids)))
+
+    def end_refusal(self, label):
+        if self.status(label) != "refused":
+            return False
+        if (point := Point(label, "refused")) in self.model.cues and point not in self.reached:
+            self.reach(*point)
+            return True
+        is_expected = len(self.effects[label + OPERATOR]) < len(self.model.effects.get(label + OPERATOR, ()))
+        if is_expected or label not in self.model.may_be_refused:
+            self.effect(label + OPERATOR, "cancel")
+        self.queue.cancel(self.ids[label])
+        return True
 
     def is_due(self, label, question):
         if question.point.name == "start":
@@ -259,7 +282,7 @@ class World:
         if status != job.state or status == "gone":
             return [(f"end of {job.label}", job.state, status)]
         view = self.queue.job(self.ids[job.label])
-        warnings = {warning.code for warning in view.warnings}
+        warnings = {warning.code for warning in view.warnings} - UNMODELLED_WARNINGS
         if "crash" in actions and status != "completed":  # these are logged at once, and stored with the next write
             warnings |= job.warnings & {"step_options_ignored", "arguments_changed"}
         pairs = [(f"warnings of {job.label}", job.warnings, warnings)]

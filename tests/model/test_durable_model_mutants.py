@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from durable_checks import differences_in_memory, model_of, restarted_models
 
-from callboard.backends.executors.durable import inbox_waits, stops
+from callboard.actors import workflows
+from callboard.backends.executors.durable import inbox_waits, run_state, stops
 from callboard.backends.executors.durable.job_steps import JobSteps
 from callboard.backends.executors.durable.run_state import Call, RunState
 from callboard.backends.executors.durable.step_calls import StepCall
@@ -27,6 +28,10 @@ def skip(*_, **__):
 
 MUTANTS = {
     "stop: except Exception catches it": (stops, "as_stopped", lambda error: error),
+    "stop: except Exception never sees it": (stops, "CAUGHT_MAX", -1),
+    "refusal: the job is undone at once": (JobSteps, "owes_refusal", False),
+    "refusal: the parent gets the failure": (workflows, "with_refused_as_waiting", lambda _, *found: found),
+    "replay: any changed argument is fatal": (run_state, "is_numbered", lambda _: True),
     "stop: later steps still run": (stops, "stop_of", skip),
     "stop: the step still commits": (Call, "check_running", skip),
     "stop: it uses no attempt": (StepCall, "_count_stop", skip),

@@ -126,7 +126,23 @@ def catching() -> list:
     return [*caught, step("catching invoice"), job.receive("go")]
 
 
+@dataclass
+class Gateway:
+    api_key: str
+
+    def check(self) -> None:
+        """Stand for a method of a client, which 1.1.0 did not compare."""
+
+
+@durable
+def repeating() -> None:
+    current_job().compensate("undo", undo.bind("repeating undone"))
+    step("repeating step")
+    step("repeating step")
+
+
 def bill(invoice: dict, _reason: Reason, seen: list, *, number: int) -> int:
+    invoice["billed"] = True
     seen.append(report(f"looping {invoice['id']}"))
     return number
 
@@ -139,6 +155,7 @@ def looping() -> list:
         if index == 2:
             job.receive("go")
         billed.append(job.step(f"bill {index}", bill, {"id": number}, Reason(number), [], number=number))
+        job.step(f"check {index}", Gateway(version()).check)
         job.step(f"format {index}", lambda: str(number))  # noqa: B023 - it is called at once
     return billed
 

@@ -42,10 +42,10 @@ ANSWERED = ("waiting", "gathering", "completing", "failing", "streaming", "catch
 
 
 @contextmanager
-def running_node(env):
-    flags = ("--app", "durable_app", "--queue", "default=1,timers=1:2", "--lease-ttl", "600", "--session-ttl", "600")
+def running_node(env, pool="default=1,timers=1:2", event="dispatcher.term_begun"):
+    flags = ("--app", "durable_app", "--queue", pool, "--lease-ttl", "600", "--session-ttl", "600")
     with closing(NodeProcess(Path.cwd(), flags, env, ("-m", "callboard"))) as node:
-        node.wait_event("dispatcher.term_begun", WAIT_S)
+        node.wait_event(event, WAIT_S)
         yield node
         assert node.stop() == 0
 
@@ -80,6 +80,26 @@ def visible_pieces(queue, job_id):
     return [piece.value for piece in pieces]
 
 
+def install_app(old_source, url):
+    for program in ("side_app.py", "durable_app.py"):
+        shutil.copy(old_version.HERE / program, ".")
+    return os.environ | {"OLD_SOURCE": f"{old_source}{os.sep}", "DATABASE_URL": url}
+
+
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("kind", ["sqlite"])
+def test_old_leader_undoes_a_refused_job_only_after_its_cancel(source_of, empty_url):
+    env = install_app(old_source := source_of(V1_1), empty_url)
+    with (running_node(env | {"PYTHONPATH": str(old_source)}, "other:1") as leader,
+          running_node(env, event="node.ready")):
+        push = "import callboard, durable_app; callboard.connect().push(durable_app.repeating.bind(), id='refused')"
+        subprocess.run([sys.executable, "-c", push], env=env, check=True, timeout=WAIT_S)
+        leader.wait_event("dispatcher.compensation_delayed", WAIT_S)
+        assert (callboard.connect().job("refused").state, effects()) == ("failed", {"repeating": ["step on new"]})
+        run_command("cancel refused")
+        becomes(effects, {"repeating": ["step on new", "undone on new"]})
+
+
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(("commit", "kind", "was_strict", "strict"), [
     *((V1_0, kind, "", "") for kind in ("sqlite", "sealed", "postgresql", "mariadb", "redis")),
@@ -87,9 +107,7 @@ def visible_pieces(queue, job_id):
     (V1_0, "sqlite", "", "strict"), (V1_1, "sqlite", "", ""), (V1_1, "mariadb", "", "strict")])
 def test_jobs_stored_by_a_release_end_rightly_without_warnings(commit, kind, was_strict, strict, source_of, empty_url):
     old_source = source_of(commit)
-    for program in ("side_app.py", "durable_app.py"):
-        shutil.copy(old_version.HERE / program, ".")
-    env = os.environ | {"OLD_SOURCE": f"{old_source}{os.sep}", "DATABASE_URL": empty_url}
+    env = install_app(old_source, empty_url)
     of_sql = {} if kind == "redis" else {"booking": ["first on old", "second on new"]}
     more = of_sql | (RESULTS_OF_1_1 if commit == V1_1 else {})
     leave_in_mid_flight(env | {"PYTHONPATH": str(old_source), "PYTHONDONTWRITEBYTECODE": "", "STRICT": was_strict},

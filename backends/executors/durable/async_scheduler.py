@@ -17,7 +17,16 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.durable import stops
 from callboard.backends.executors.durable.async_batches import try_batched
-from callboard.backends.executors.durable.async_tasks import Task, is_settled, job_tasks, reach, settle, sleep_s, unwind
+from callboard.backends.executors.durable.async_tasks import (
+    Task,
+    is_settled,
+    job_tasks,
+    reach,
+    settle,
+    siblings_of,
+    sleep_s,
+    unwind,
+)
 from callboard.backends.executors.durable.async_timeouts import Timeout, main_task, timeouts_of
 from callboard.backends.executors.durable.step_calls import StepCall
 from callboard.backends.executors.durable.step_memory import read_store_time, write_together
@@ -101,6 +110,8 @@ class Scheduler:
         if task is None or self._closing:
             raise asyncio.CancelledError
         self._names[task] = wait.name
+        if task is not self._main:
+            wait.call.find_siblings = partial(siblings_of, task)
         if isinstance(wait, StepCall):
             self._steps[task] = wait
             wait.cancels = task.cancelling()

@@ -122,6 +122,15 @@ def watch_cancel(task: Any, awaited: list[Task]) -> Callable[[], object]:
     return lambda: setattr(task, "cancel", cancel)
 
 
+def siblings_of(task: Task, known: Iterable[Collection[object]]) -> Collection[object]:
+    """Return a task, and the job's others that run the same function and do not await it. Known siblings are reused."""
+    def function_of(one: Task) -> object:
+        return getattr(one.get_coro(), "cr_code", one)
+
+    return next((siblings for siblings in known if task in siblings), None) or {task, *(
+        one for one in job_tasks() if function_of(one) is function_of(task) and task not in reach([one], {}).tasks)}
+
+
 def is_awaited_by_cleanup() -> bool:
     """Return True if a task's `finally` block waits for the current task, as through `shield` or `gather`."""
     return any(has_cleanup(_frames(task)) and asyncio.current_task() in reach([task], {}).tasks for task in job_tasks())

@@ -4,26 +4,24 @@ from __future__ import annotations
 
 import functools
 import inspect
-import re
 import sys
 from contextlib import suppress
 from itertools import takewhile
 from traceback import walk_stack
-from types import FunctionType, MethodType, ModuleType
-from typing import TYPE_CHECKING, Any, Final
+from types import FunctionType, MethodType
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.execution.step_arguments import is_record, record_fields
+from callboard.core.execution.step_arguments import SELF, is_record
 from callboard.core.execution.stopping import is_cleanup
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
     from types import FrameType
 
 _DURABLE: Final = __name__.rpartition(".")[0]
 _EXECUTORS: Final = _DURABLE.rpartition(".")[0]
 _CALLED_BY_JOBS: Final = (_DURABLE, f"{_EXECUTORS}.job_threads")
 _CALLERS_OF_JOBS: Final = (_EXECUTORS, "callboard.testing")
-_SECRET: Final = re.compile(r"(?i)password|secret|api.?key|token$")
 
 
 def _module(frame: FrameType) -> str:
@@ -48,32 +46,26 @@ def has_cleanup(frames: Iterable[FrameType]) -> bool:
     return False
 
 
-def passed_values(function: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, object]:
+class Passed(NamedTuple):
+    """The values of a call, and the names of those that a lambda or a method has bound."""
+
+    values: dict[str, object]
+    implicit: Collection[str]
+
+
+def passed_values(function: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Passed:
     """Return a call's arguments by name or position, with those that a partial, a lambda or a method has bound."""
     while isinstance(function, functools.partial):
         args, kwargs, function = (*function.args, *args), {**function.keywords, **kwargs}, function.func
     values: dict[str, object] = {str(position): value for position, value in enumerate(args, 1)}
+    implicit: dict[str, object] = {}
     if type(function) is FunctionType and "<" in function.__qualname__:
-        values.update(_bound_variables(inspect.unwrap(function)))
+        implicit = _bound_variables(inspect.unwrap(function))
     elif type(function) is not FunctionType:
         owner = function.__self__ if type(function) is MethodType else function
-        if is_record(owner) and not _is_client(owner):
-            values["self"] = owner
-    values.update(kwargs)
-    return values
-
-
-def _is_client(record: object) -> bool:
-    """Return True if a record holds a secret, or the job has it from a module: other jobs may change it."""
-    if any(map(_SECRET.search, record_fields(record))):
-        return True
-    for frame in job_frames():
-        names = frame.f_code.co_names
-        shared = [frame.f_globals.get(name) for name in names]
-        shared += [vars(one).get(name) for one in shared if type(one) is ModuleType for name in names]
-        if any(one is record for one in shared):
-            return True
-    return False
+        if is_record(owner):
+            implicit = {SELF: owner}
+    return Passed({**values, **implicit, **kwargs}, implicit.keys() - kwargs.keys())
 
 
 def _bound_variables(function: Any) -> dict[str, object]:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from functools import lru_cache
 from hashlib import sha256
 from itertools import count
-from traceback import walk_tb
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.durable.step_memory import store_of_jobs
@@ -251,14 +251,13 @@ class Child(Checkpoint):
         return child_result(decode_result(self.data))
 
 
-def is_final_failure(state: RunState, error: BaseException) -> bool:
-    """Return True if an error is that of a child, which every further attempt of the job would only raise again."""
-    # A job may name its child by `job.attempt`, and so start another each time.
-    reads_attempt = any("attempt" in frame.f_code.co_names for frame, _ in walk_tb(error.__traceback__))
+def failed_for_good(state: RunState, error: BaseException) -> list[str]:
+    """Return the children whose error this is. One that is named by the attempt's number is new in each attempt."""
+    attempt = {state.context.attempt - 1, state.context.attempt}
     names = [name for part in parts_of(error) if isinstance(part, JobFailed | ResultLost)
              for name in state.calls_that_raised(part)]
-    return any(state.memory.knows(prefix + name) for prefix in (memory.CHILD, memory.FIRST) for name in names
-               if not (reads_attempt and any(map(str.isdigit, name))))
+    return [name for name in names if attempt.isdisjoint(map(int, re.findall(r"\d+", name)))
+            and any(state.memory.knows(prefix + name) for prefix in (memory.CHILD, memory.FIRST))]
 
 
 class Compensation(Wait):

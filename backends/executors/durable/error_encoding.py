@@ -17,7 +17,14 @@ from pathlib import Path
 from traceback import walk_tb
 from typing import Any, Final
 
-from callboard.backends.executors.durable.error_objects import NotStored, fields_of, is_model, is_record, name_of
+from callboard.backends.executors.durable.error_objects import (
+    NotStored,
+    fields_of,
+    is_model,
+    is_record,
+    lookup,
+    name_of,
+)
 from callboard.backends.executors.durable.step_values import tag
 from callboard.core.codec import decode, encode
 from callboard.core.text.printable import storable
@@ -90,6 +97,8 @@ class _Encoder:
         more: dict[str, Any] = {}
         if is_validation_error(kind):
             more = {"title": error.title, "errors": ["list", *(self._detail(one, depth) for one in error.errors())]}
+        if lookup(name_of(kind)) is kind:  # else a function or a library makes the class when it is needed
+            more["named"] = True
         if depth > 1 and not error.__suppress_context__:
             more["context"] = self.value(error.__context__, depth)
         cause = self.value(error.__cause__, depth) if depth > 1 else None

@@ -12,6 +12,7 @@ from callboard.backends.executors.durable.waits import Checkpoint, timeout_at_ms
 from callboard.backends.executors.ports import providers
 from callboard.core.codec import encode
 from callboard.core.definitions.definition import BoundJob
+from callboard.core.durable.events import REUSED
 from callboard.core.errors import InvalidArgument, JobFailed, ResultLost
 from callboard.core.execution import memory
 from callboard.core.execution.result import decode_result, encode_returned
@@ -101,9 +102,10 @@ class First(Checkpoint):
         used = {key: one.name for key, one in self._choices.items()
                 if isinstance(one, Receive) and one.name in seen.received}
         if len(used) == len(self._choices):
-            self.state.refuse(f"wait_first {self.name!r} has nothing to wait for: the job has received "
-                              f"{', '.join(map(repr, used.values()))}, and an event counts once; give each answer its "
-                              "own name")
+            self.state.warn(REUSED, self.name, (
+                f"wait_first {self.name!r} has nothing to wait for: the job has received "
+                f"{', '.join(map(repr, used.values()))}, and an event counts once; give each answer its own name"))
+            used = {}
         self._choices = {key: one for key, one in self._choices.items() if key not in used}
         self.questions = {name: data for name, data in self.questions.items() if name not in used.values()}
         self._is_reviewed = True

@@ -16,13 +16,14 @@ from callboard.backends.executors.durable.run_state import RunState, has_store, 
 from callboard.backends.executors.durable.step_memory import store_of_jobs
 from callboard.backends.executors.ports import providers
 from callboard.backends.system import boot_ns
-from callboard.core.errors import PermanentError, QueueError, Snooze, TimeLimitExceeded
+from callboard.core.errors import CodecError, PermanentError, QueueError, Snooze, TimeLimitExceeded
 from callboard.core.execution import memory
 from callboard.core.execution.error_groups import only_sleeps
 from callboard.core.execution.job_warnings import WARNING
 from callboard.core.execution.result import decode_result
 from callboard.core.execution.steps import ADDED, describe_unstored
 from callboard.core.execution.stopping import stop_in, unwrapped
+from callboard.core.storage.ids import CHILD
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
@@ -67,6 +68,7 @@ class JobSteps(RunState):
         self.entity: EntityState | None = None
         self._inbox: RunInbox | None = None
         self._has_returned = False
+        self._is_refusal_stored = False
 
     @contextmanager
     def _calling(self, name: str, threads: int = 0) -> Generator[Call]:
@@ -79,7 +81,7 @@ class JobSteps(RunState):
             yield call
         except BaseException as error:
             stop = None if error is call.error else stop_in(error)  # version 1.0 stored some stops as failures
-            self.release(call, error if stop is None else None)
+            self.release(call, error if stop is None and stops.stop_of(call) is None else None)
             if stop is not None:
                 stops.stop_from(call, stop)
             raise
@@ -145,7 +147,7 @@ class JobSteps(RunState):
         await self.with_retries_async(partial(step.take, self._waits.seen))
 
     async def _attempt_beside_state(self, step: StepCall, scheduler: Scheduler) -> None:
-        """Make an attempt, and fail the job if that changes its state."""
+        """Make an attempt, and report it if that changes the state."""
         from callboard.backends.executors.durable.entity_state import guarded, shares_data  # noqa: PLC0415 - see the class
 
         @contextmanager
@@ -153,7 +155,8 @@ class JobSteps(RunState):
             before = self._state_snapshot()
             yield
             if before is not None and self._state_snapshot() != before:
-                self.misuse = PermanentError(_STATE_IN_STEP.format(step.name))
+                with suppress(PermanentError):  # it is kept in `misuse`
+                    self.warn("state_changed_in_step", step.name, _STATE_IN_STEP.format(step.name))
 
         if self.entity is None or not self.entity.is_used:
             await step.attempt_async()
@@ -473,6 +476,8 @@ class JobSteps(RunState):
         """
         if self._is_open:
             self._end(error)
+        elif self.owes_refusal and not in_loop():  # a hook was refused after the function had ended
+            self._write_if_possible()
         if waits and self.has_stopped_work:
             with suppress(PermanentError):  # of a strict job: it is kept in `misuse`
                 stops.wait_for_stopped(self)
@@ -482,7 +487,7 @@ class JobSteps(RunState):
         """Do as `end` for an async job, without blocking its event loop."""
         if self._is_open:
             await self._aend(error)
-        if waits and self.has_stopped_work:
+        if waits and (self.has_stopped_work or self.owes_refusal):
             await self.await_stopped()
 
     @property
@@ -521,6 +526,7 @@ class JobSteps(RunState):
         self.end_attempt(error)
         if self.values is not None:  # after a return they report a success, which a hook has prevented
             self.values.has_failed = self.ending() is None and not self._has_returned
+        self._warn_of_children(error)
         if isinstance(self.execution.stopped or error, TimeLimitExceeded):
             self._credit_progress()
             for attempt in list(self.attempts):  # in other threads and tasks
@@ -530,6 +536,14 @@ class JobSteps(RunState):
             scheduler.end_attempt(error)
         if self.memory.numbers(memory.FORGIVEN)[0] >= self.context.attempt:  # an operator's retry counts from zero
             self._waits.forgive(0)
+
+    def _warn_of_children(self, error: BaseException) -> None:
+        from callboard.backends.executors.durable.child_waits import failed_for_good  # noqa: PLC0415 - see the class
+
+        for name in () if self.strict else failed_for_good(self, error)[:1]:
+            self.add_warning("child_not_retried", name, (
+                f"further attempts of the job do not run its failed child {name!r} again, only `callboard failed "
+                "retry` does (with strict=True the job fails at once)"))
 
     def _write_last(self) -> None:
         self._write_all()
@@ -546,14 +560,37 @@ class JobSteps(RunState):
 
     @property
     def _is_dirty(self) -> bool:
-        if self.values is not None and self.values.has_failed:
+        if self.owes_refusal or (self.values is not None and self.values.has_failed):
             return True
         return self.memory.is_dirty or any(one is not None and one.is_dirty for one in (self.stream, self.entity))
+
+    @property
+    def owes_refusal(self) -> bool:
+        """True if the job is refused, and the leader would still take its failure for an ordinary one."""
+        return self.is_refused and not (self._is_refusal_stored or self.execution.is_failed_hook) and has_store()
+
+    def _store_refusal(self) -> None:
+        """Keep the job's compensations and children, and its parent, from acting on its failure."""
+        from callboard.core.durable.refusals import put_refusal  # noqa: PLC0415 - few jobs are refused
+
+        history, job_id = self.memory, self.context.job_id
+        try:
+            history.read()
+        except CodecError:  # no run can store anything beside steps that it can't read
+            self._is_refusal_stored = True
+            raise
+        if (history.is_saga or job_id.startswith(CHILD)) and not history.refusal:
+            kept_key = self.context.serial if self.strict else None
+            history.add(memory.WAS_REFUSED, b"+", *put_refusal(job_id, kept_key or ""))
+            history.write()
+        self._is_refusal_stored = True
 
     def _write_all(self) -> None:
         if self.values is not None and self.values.has_failed:
             self.values.commit_after_error()
         self.memory.write()
+        if self.owes_refusal:
+            self._store_refusal()
         if self.stream is not None:
             self.stream.flush()
         if self.entity is not None:

@@ -82,7 +82,7 @@ class JobWaits:
                                        f"again from its top: {wait_remedy.get()}")
                 self._recall_event(wait)
                 if wait.children() or wait.questions:
-                    self._state.check_arguments(wait.call)
+                    self._state.check_arguments(wait.call, is_approval=bool(wait.questions))
             open_waits = [wait for wait in waits if not self._is_final(wait)]
             if not all(wait.is_new and wait.begins_unread for wait in open_waits):
                 self.poll(open_waits)

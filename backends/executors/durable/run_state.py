@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import threading
 import time
 from contextvars import Context, ContextVar, copy_context
@@ -17,19 +18,28 @@ from callboard.backends.executors.leftovers import Leftovers
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.errors import Asleep, InvalidArgument, PermanentError, RetryLater, StepFailed, StoreUnavailable
+from callboard.core.errors import (
+    Asleep,
+    InvalidArgument,
+    PermanentError,
+    RetryLater,
+    Snooze,
+    StepFailed,
+    StoreUnavailable,
+    TimeLimitExceeded,
+)
 from callboard.core.execution import memory
 from callboard.core.execution.attempt_records import NO_DETAILS, CallDetails
 from callboard.core.execution.error_groups import causes_of, parts_of
 from callboard.core.execution.job_warnings import MESSAGE_MAX, TOO_MANY, WARNING, WARNINGS_MAX, JobWarning
-from callboard.core.execution.step_arguments import difference, pack_checksums
+from callboard.core.execution.step_arguments import difference, is_numbered, pack_checksums
 from callboard.core.execution.steps import describe_duplicate, step_name
 from callboard.core.lifecycle import Event
 from callboard.core.records import ErrorRecord, JobState
 from callboard.core.text.printable import storable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
+    from collections.abc import Callable, Collection, Iterable, Mapping
     from concurrent.futures import Executor
 
     from callboard.backends.executors.durable.step_attempts import Attempt
@@ -125,12 +135,15 @@ class Call:
         inner: The names used within it; None unless its function is running.
         code: The code object of a step's function.
         task: The asyncio task that awaits it.
+        find_siblings: `siblings_of` for that task, unless it is the job's own.
         error: The exception that it raised into the job.
         replayed: True if that error was rebuilt from the store.
         key: Its name in the job's memory.
         is_cleanup: True if it began as cleanup, after a stop.
         checksums: Those of its plain arguments.
-        identities: For its mutable arguments, checksums of the fields that identify them.
+        values: The arguments of a step.
+        implicit: The names of those that the call does not show: a lambda's variables, and a method's object.
+        mutated: The names of those that the step has changed.
         context: The context variables of the task that waits, for push hooks.
         details: What the record of its attempt says about it. An agent's step adds to them.
         handled_error: The error of a tool, if its library has made the step's result of it.
@@ -143,6 +156,7 @@ class Call:
     inner: list[str] | None = None
     code: object = None
     task: Any = None
+    find_siblings: Callable[[Iterable[Collection[object]]], Collection[object]] | None = None
     error: Exception | None = field(default=None, repr=False)
     replayed: bool = False
     in_transaction: bool = False
@@ -150,7 +164,9 @@ class Call:
     policy: object = None
     attempt: Attempt | None = None
     checksums: dict[str, bytes] | None = None
-    identities: dict[str, bytes] | None = None
+    values: Mapping[str, object] | None = field(default=None, repr=False)
+    implicit: Collection[str] = ()
+    mutated: Collection[str] = ()
     context: Context | None = None
     details: CallDetails = NO_DETAILS
     handled_error: Exception | None = field(default=None, repr=False)
@@ -198,9 +214,11 @@ class RunState:
         attempts: The attempts whose functions are running.
         stopped_attempts: Those that were stopped, until their work has ended.
         last_step: The last step that this run has finished, without nested ones and cleanup.
-        changed_by_steps: The arguments that a step has changed, by their ids, each with the identity that it has kept.
+        changed_by_steps: The arguments that a step has changed, by their ids.
+        skipped_calls: The number of calls that a stop has kept from running.
         is_over: True once nothing more that the job sees is to be stored.
         misuse: The error with which the job fails permanently.
+        has_unfit_arguments: True if the job's own arguments can't be read by its annotations.
         broken: The error that has ended an async run: that of the store, or a snooze for a replay.
         concurrent: True if several things were awaited at once since the last commit.
         stream: None until the job emits, or is known to have emitted.
@@ -217,6 +235,7 @@ class RunState:
         self.strict = self.execution.is_strict
         self.retried_errors: list[tuple[str, Exception]] = []
         self.memory = StepMemory(context.job_id, context.token)
+        self.memory.ends_refusal = not self.execution.is_failed_hook
         self.changed = threading.Condition()
         self.names: set[str] = set()
         self.calls = 0
@@ -224,15 +243,19 @@ class RunState:
         self.attempts: set[Attempt] = set()
         self.stopped_attempts: set[Attempt] = set()
         self.last_step = ""
-        self.changed_by_steps: dict[int, tuple[object, bytes]] = {}
+        self.changed_by_steps: dict[int, object] = {}
+        self.skipped_calls = 0
         self.concurrent = False
         self.misuse: PermanentError | None = None
+        self.has_unfit_arguments = False
         self.broken: Exception | None = None
         self.sleeping: Sleeping | None = None
         self.stream: StreamWriter | None = None
         self.values: ValueBuffer | None = None
         self._failed: dict[str, list[Call]] = {}
         self._unstored: list[Call] = []
+        self._collected: dict[Call, Collection[object]] = {}  # tasks' failures, until other than their siblings go on
+        self._stand_ins: list[tuple[BaseException, str, int]] = []  # each with its message, and the calls until then
         self._order: dict[str, bytes] = {}  # like those failures, stored only if the job goes on
         self._delivered = 0
         self._undelivered: dict[str, Exception] = {}
@@ -252,6 +275,8 @@ class RunState:
         """Begin a call. Raises if the name is in use, or the run is already refused or asleep."""
         with self.changed:
             outer = self.running_step()
+            if self.sleeping is not None:
+                self._record_cleanup(name)
             self.check_going()
             if outer is not None and outer.in_transaction:
                 self.refuse(f"{name!r} is within the step {outer.name!r}, which has transaction=, and would stay done "
@@ -265,9 +290,26 @@ class RunState:
             self._reached.add(name)
             if outer is None or outer.inner is None:
                 self.calls += 1
+                if self._collected:
+                    self._go_on_from_collected()
             else:
                 outer.inner.append(name)
             return Call(self, name, len(self._failed.get(name, ())), outer)
+
+    def _record_cleanup(self, name: str) -> None:
+        """Record the first call that a sleep skips on its way out. If the job never wakes up, that is a warning."""
+        from callboard.core.execution.job_warnings import pack_cleanup, put_warned  # noqa: PLC0415 - few jobs have one
+
+        if is_unwinding() and not (self.memory.knows(step_name(name)) or self.memory.is_unwritten(memory.CLEANUP)):
+            self.memory.add(memory.CLEANUP, pack_cleanup(self.context.token, name), put_warned(self.context.job_id))
+
+    def _go_on_from_collected(self) -> None:
+        """Make final the failures that the calling task may have seen."""
+        from asyncio import current_task  # noqa: PLC0415 - async jobs only
+
+        task = current_task() if in_loop() else None
+        self._collected = {call: siblings for call, siblings in self._collected.items()
+                           if task in siblings and task is not call.task}
 
     def release(self, call: Call, error: BaseException | None) -> None:
         """End a call that has raised: the job may try its name again."""
@@ -291,6 +333,11 @@ class RunState:
         """Fail the job permanently, even if it catches the error."""
         self.misuse = PermanentError(why)
         raise self.misuse
+
+    @property
+    def is_refused(self) -> bool:
+        """True if callboard itself fails the job, so that nothing is to be undone."""
+        return self.misuse is not None or self.has_unfit_arguments
 
     def warn(self, code: str, name: str, message: str) -> None:
         """Report a lost guarantee, or fail a strict job permanently."""
@@ -343,21 +390,25 @@ class RunState:
 
     def store_arguments(self, call: Call) -> None:
         """Add the checksums of a call's arguments to the memory."""
-        self.memory.add(memory.ARGUMENTS + call.key, pack_checksums(call.checksums or {}))
+        self.memory.add(memory.ARGUMENTS + call.key, pack_checksums(call.checksums or {}, call.mutated))
 
-    def check_arguments(self, call: Call) -> None:
-        """Report a call that gets the stored outcome of one with other arguments."""
+    def check_arguments(self, call: Call, *, is_approval: bool = False) -> None:
+        """Report a call that gets the stored outcome of one with other arguments, or an answer to other details."""
         if call.checksums is None or (stored := self.memory.find(memory.ARGUMENTS + call.key)) is None:
             return
-        changed, has_other_names = difference(stored, call.checksums, call.identities or {})
+        changed, doubtful, has_other_names = difference(stored, call.checksums, call.values or {})
         if changed:
-            self.warn("arguments_changed", call.name,
-                      f"{call.name!r} is called with another value for argument {', '.join(changed[:5])} than in an "
-                      "earlier run, so its stored outcome is that of another call: name it after its item instead of "
-                      "an index, and take values that change from a step")
+            is_fatal = is_approval or (is_numbered(call.name) and any(name not in call.implicit for name in changed))
+            self.report_arguments(call.name, _describe_changed(call.name, changed), is_fatal=is_fatal)
+        elif doubtful:
+            self.add_warning("arguments_changed", call.name, _describe_changed(call.name, doubtful))
         elif has_other_names:  # new code does this, and must not fail the jobs that sleep
             self.add_warning("arguments_changed", call.name, f"{call.name!r} is called with more or fewer arguments "
                              "than in an earlier run, and keeps its stored outcome: to run it again, rename it")
+
+    def report_arguments(self, name: str, message: str, *, is_fatal: bool) -> None:
+        """Warn of a changed argument. If it `is_fatal`, refuse a strict job."""
+        (self.warn if is_fatal else self.add_warning)("arguments_changed", name, message)
 
     def was_retried_since(self, token: tuple[int, int]) -> bool:
         """Return True if the job has failed permanently in that run or later, so that an operator has retried it."""
@@ -383,6 +434,8 @@ class RunState:
             self._failed.setdefault(call.name, []).append(call)
             if not call.replayed:
                 self._unstored.append(call)
+                if call.find_siblings is not None:
+                    self._collected[call] = call.find_siblings(self._collected.values())
         raise error
 
     def commit(self, retrying: Collection[str] = (), *, with_values: bool = True) -> None:
@@ -429,7 +482,23 @@ class RunState:
         """Forget the failures that have ended the attempt, so that the next one tries those steps again."""
         with self.changed:
             self.is_over = True
-            self._forget(error, list(self._failed))
+            causes = causes_of(error)
+            for stand_in, message, calls in self._stand_ins:
+                if id(stand_in) in causes and self._is_behind(calls):
+                    self.misuse = self.misuse or PermanentError(message)
+            if self.is_refused:  # its retry must take the branches that it took before
+                self._forget(error, [name for name, calls in self._failed.items() if not calls[-1].replayed])
+            else:
+                self._forget(error, list(self._failed))
+
+    def expect_handler(self, error: BaseException, message: str) -> None:
+        """Refuse the job if this replayed error ends the run sooner than the one in which it was caught."""
+        self._stand_ins.append((error, message, self.calls))
+
+    def _is_behind(self, calls: int) -> bool:
+        """Return True if the run has made only so many calls, or has not reached the job's last wait."""
+        last = self.memory.find(memory.LAST_WAIT)
+        return self.calls == calls or (last is not None and not self.has_reached(last.decode(errors="replace")))
 
     def end_try(self, names: Collection[str], error: BaseException) -> None:
         """Do as `end_attempt` for the steps nested in a failed step, and free their names for its next try."""
@@ -451,7 +520,8 @@ class RunState:
                      and memory.has_only_slept(self.memory.names(""), memory.FAILED + call.key)]
         ended += self._retried_later(error, [call for call in calls if call not in ended])
         codes = {call.code for call in ended}
-        again = {call.name for call in calls if _is_unseen(call, codes)}.union(call.name for call in ended)
+        again = {call.name for call in calls if call in self._collected or _is_unseen(call, codes)}
+        again.update(call.name for call in ended)
         for call in calls:
             if call.name in again and not self.memory.knows(call.name):
                 self.memory.drop(memory.FAILED + call.key, memory.TRIES + call.key, memory.ORDER + call.key)
@@ -515,6 +585,18 @@ def _threads_of(_pid: int) -> Executor:
     from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - async jobs only
 
     return ThreadPoolExecutor(_STORE_THREADS, "callboard-steps")
+
+
+def _describe_changed(name: str, arguments: list[str]) -> str:
+    return (f"{name!r} is called with another value for argument {', '.join(arguments[:5])} than in an earlier run, so "
+            "its stored outcome is that of another call: name it after its item instead of an index, and take values "
+            "that change from a step")
+
+
+def is_unwinding() -> bool:
+    """Return True if the caller handles a sleep, a stop or a cancel, in an `except` or `finally` block."""
+    error = sys.exception()
+    return error is not None and (not isinstance(error, Exception) or isinstance(error, Snooze | TimeLimitExceeded))
 
 
 def _is_unseen(call: Call, codes: Collection[object]) -> bool:

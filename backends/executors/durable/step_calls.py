@@ -38,12 +38,13 @@ from callboard.core.execution.attempt_records import CANCELLED, AttemptRecord, C
 from callboard.core.execution.error_groups import decisive
 from callboard.core.execution.memory import Begun, Tries, tries_of
 from callboard.core.execution.result import reference_in
-from callboard.core.execution.step_arguments import IGNORED, checksums, identity, is_record
+from callboard.core.execution.step_arguments import IGNORED, checksums
 from callboard.core.execution.stopping import StepTimeout, stop_in, unwrapped
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 
+    from callboard.backends.executors.durable.call_sites import Passed
     from callboard.backends.executors.durable.run_state import Call
     from callboard.backends.executors.durable.step_transactions import Transaction
     from callboard.backends.executors.durable.waits import Rank, Seen
@@ -70,16 +71,14 @@ class StepCall(Checkpoint):
     """The cancels that its task had before the call."""
 
     def __init__(self, call: Call, function: Callable[..., Any], args: Sequence[Any],
-                 kwargs: Mapping[str, Any], values: Mapping[str, object]) -> None:
-        """Prepare the step without calling its function. `values` are all that the job passes to it."""
+                 kwargs: Mapping[str, Any], passed: Passed) -> None:
+        """Prepare the step without calling its function."""
         super().__init__(call)
         call.code = getattr(function, "__code__", None)
         self._function, self._args, self._kwargs = function, args, kwargs
         self._policy = call.policy = policy_of(function)
-        self._values = values
-        call.checksums = checksums(values)
-        call.identities = {name: identity(values[name]) for name in call.checksums
-                           if type(values[name]) not in _IMMUTABLE}
+        self._values = call.values = passed.values
+        call.checksums, call.implicit = checksums(passed.values), passed.implicit
         self._timeout_s = None if self._policy is None else self._policy.timeout_s
         call.in_transaction = self._policy is not None and self._policy.in_transaction
         self._retry_s: float | None = None
@@ -193,7 +192,7 @@ class StepCall(Checkpoint):
     def _may_begin(self) -> bool:
         """Raise if the job has been stopped since the call. Fail if a stop has used up the last attempt."""
         if (stop := stops.stop_of(self.call)) is not None:
-            stops.raise_stop(stop)
+            stops.raise_stop(self.state, stop)
         if self._policy is not None and self._tries.stopped_in and self._tries.attempts >= self._policy.max_attempts:
             self._give_up(error_record("Timeout", _STOPPED), None)
         return self.error is None
@@ -410,7 +409,7 @@ class StepCall(Checkpoint):
         if stop is None or not isinstance(error, Exception):
             raise raised
         if isinstance(stop, StepTimeout):  # of a step around this one
-            stops.raise_stop(stop)
+            stops.raise_stop(self.state, stop)
         if attempt.is_interrupted and isinstance(error, PermanentError | Snooze):  # its answer to the job's timeout
             self.state.execution.stopped = error
         stops.stop_from(self.call, stop.with_traceback(raised.__traceback__))
@@ -424,17 +423,16 @@ class StepCall(Checkpoint):
         self._record_failure(error_record(CANCELLED, _STOPPED) if stop is None else self._described(stop))
 
     def _ignore_changed_arguments(self) -> None:
-        """Keep only the identity of arguments that steps have changed: a replay skips them, and has other values."""
-        before, changed = self.call.checksums or {}, self.state.changed_by_steps
-        for name, first in (self.call.identities or {}).items():
-            value = self._values[name]
-            earlier = changed.get(id(value))
-            # Such a record counts as a client from then on. A plain list or dict is data that the replay lacks.
-            is_client = earlier is not None and (is_record(value) or hasattr(value, "__dict__"))
-            if is_client or checksums({name: value}).get(name) != before[name]:
-                is_same = identity(value) == first and (earlier is None or earlier[1] == first)
-                before[name] = first if is_same else IGNORED
-                changed[id(value)] = value, before[name]
+        """Note the arguments that this step or an earlier one has changed: a replay skips those changes."""
+        call, changed = self.call, self.state.changed_by_steps
+        before = call.checksums or {}
+        for name in before:
+            if type(value := self._values[name]) in _IMMUTABLE or name in call.mutated:
+                continue
+            if id(value) in changed:
+                before[name] = IGNORED
+            elif checksums({name: value}).get(name) != before[name]:
+                changed[id(value)], call.mutated = value, [*call.mutated, name]
 
     def _done(self, value: Any) -> None:
         try:

@@ -5,6 +5,7 @@ Nothing is imported by a stored name, and no `__init__` is called: the class is 
 
 from __future__ import annotations
 
+import sys
 from contextlib import suppress
 from decimal import Decimal
 from enum import Enum, Flag
@@ -33,6 +34,7 @@ from callboard.backends.executors.durable.error_objects import (
 from callboard.backends.executors.durable.step_values import untag
 from callboard.core.codec import decode
 from callboard.core.errors import PermanentError
+from callboard.core.execution.error_groups import parts_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -48,6 +50,10 @@ class Replay(Protocol):
 
     def refuse(self, why: str) -> NoReturn:
         """Fail the job permanently, even if it catches the error."""
+        ...
+
+    def expect_handler(self, error: BaseException, message: str) -> None:
+        """Refuse the job if it no longer catches this error."""
         ...
 
     def warn(self, code: str, name: str, message: str) -> None:
@@ -79,6 +85,14 @@ def decode_failure(step: str, data: bytes, run: Replay | None = None) -> Excepti
     decoder.run = run  # only now: the rebuilding tries placeholders, too
     if decoder.lost:
         decoder.warn(decoder.lost)
+    for part in parts_of(rebuilt):
+        if run is not None and id(part) in decoder.stand_ins:
+            name, is_gone = decoder.stand_ins[id(part)]
+            message = (f"step {step!r} failed with {name.replace(':', '.')} in an earlier run, and that class is gone, "
+                       "so no `except` that names it matches: keep it importable under that name, and import it")
+            run.expect_handler(part, message)
+            if is_gone:
+                run.warn("error_incomplete", step, message)
     return rebuilt
 
 
@@ -89,6 +103,8 @@ class _Decoder:
         self._step = step
         self.run: Replay | None = None
         self.lost = ""  # a loss whose use can't be noticed
+        self.stand_ins: dict[int, tuple[str, bool]] = {}
+        """By the id of each error whose class is not loaded: its name, and whether its module has lost it."""
 
     def _message(self, what: str) -> str:
         return (f"the error of step {self._step!r} is raised again from the store, where {what}: catch the error "
@@ -156,6 +172,8 @@ class _Decoder:
         for link, linked in (("__context__", more.get("context")), ("__cause__", self._value(cause))):
             if Exception in type(linked).__mro__:
                 object.__setattr__(error, link, linked)
+        if REBUILT in vars(kind) and "<locals>" not in names[0] and name_of(kind.__bases__[0]) != names[0]:
+            self.stand_ins[id(error)] = names[0], bool(more.get("named")) and names[0].partition(":")[0] in sys.modules
         return error
 
 
@@ -180,6 +198,8 @@ def _class_of(names: Sequence[str]) -> type:
     named = lookup(names[0])
     if isinstance(named, type) and class_names(named) == list(names):
         return named
+    if isinstance(named, type) and issubclass(named, Exception) and name_of(named) != names[0]:
+        return named  # it has moved, and its old module imports it
     loaded = sorted((kind for kind in subclasses(Exception) if name_of(kind) in names),
                     key=lambda kind: names.index(name_of(kind)))
     fitting = [kind for kind in loaded if set(class_names(kind)) <= set(names)]

@@ -15,6 +15,7 @@ from callboard.core.errors import QueueError, StaleToken, StoreUnavailable, Time
 from callboard.core.execution.memory import (
     DONE_AT,
     PUBLISHED,
+    WAS_REFUSED,
     Begun,
     last_calls,
     numbers_of,
@@ -127,6 +128,7 @@ class StepMemory:
         awaits_version: The version of the entry that lists what the job waits for.
         is_saga: True if the leader has to act should the job not complete.
         has_predecessor: True if an earlier job with this id is still being undone. No steps are stored meanwhile.
+        ends_refusal: True if the read makes a refused job an ordinary one again.
         refusal: The reason why the job must not continue, or an empty string.
         stream_head: The head entry of the job's stream, if it has one.
         first_events: The oldest events of its own mailbox, which save a woken job a read.
@@ -153,6 +155,7 @@ class StepMemory:
         self.boxes = list(dict.fromkeys([job_id, flow_of(job_id)]))
         self.starts_empty = self.is_read = self.is_saga = self._saw_old_node = False
         self.has_predecessor = False
+        self.ends_refusal = True
         self.refusal = ""
         self.stream_head: Sequence[KvEntry] = ()
         self.first_events: Sequence[KvEntry] = ()
@@ -208,8 +211,12 @@ class StepMemory:
 
             self.has_predecessor = store.apply_changes([await_predecessor(saga, self.run, self.read_ms)]).done[0]
         else:
-            change = Change([put_saga(saga.id, SAGA_CHECK_MS, b"")], [Expect(SAGA, saga.id, saga.version)],
-                            run=self.run)
+            writes: list[Put | Drop] = [put_saga(saga.id, SAGA_CHECK_MS, b"")]
+            if self.ends_refusal and WAS_REFUSED in self._kept:
+                from callboard.core.durable.refusals import drop_refusal  # noqa: PLC0415 - few jobs are refused
+
+                writes += drop_refusal(saga.id)
+            change = Change(writes, [Expect(SAGA, saga.id, saga.version)], run=self.run)
             self.is_saga = store.apply_changes([change]).done[0]
         return self.is_saga or self.has_predecessor
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 from callboard.backends.executors.durable.async_timeouts import main_task
 from callboard.backends.executors.durable.call_sites import has_cleanup, job_frames
-from callboard.backends.executors.durable.run_state import cleaning_up, in_loop
+from callboard.backends.executors.durable.run_state import cleaning_up, in_loop, is_unwinding
 from callboard.backends.executors.leftovers import left_running
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import Snooze, TimeLimitExceeded
@@ -23,6 +23,8 @@ WAIT_MAX_S: Final = 30.0
 """The longest wait for the threads and tasks of a stopped step."""
 _STUCK_S: Final = 1.5
 """The time after a job's stop at which its running steps are reported. By default, the kill comes after 2 s."""
+CAUGHT_MAX: Final = 10
+"""The skipped calls after which `except Exception` no longer sees a stop, so that an endless retry loop is left."""
 _POLL_S: Final = 0.05
 """Nothing signals the end of a subprocess's child, or that a thread has begun another statement."""
 
@@ -50,8 +52,15 @@ def admit(call: Call) -> None:
         from callboard.backends.executors.durable.async_tasks import is_awaited_by_cleanup  # noqa: PLC0415 - async only
 
         call.is_cleanup = is_awaited_by_cleanup()
-    if not call.is_cleanup:
-        raise_stop(error)
+    if call.is_cleanup:
+        return
+    state = call.state
+    state.skipped_calls += 1
+    if is_unwinding() and not state.memory.knows(call.name):
+        state.add_warning("step_skipped", call.name, (
+            f"{call.name!r} was skipped in the handler of a cancel, timeout or snooze: if it is cleanup, end that "
+            "block with `raise`, or use job.compensate"))
+    raise_stop(state, error)
 
 
 def stop_from(call: Call, error: Exception) -> NoReturn:
@@ -63,11 +72,11 @@ def stop_from(call: Call, error: Exception) -> NoReturn:
     for outer in call.outer_calls:
         if outer.attempt is not None:
             outer.attempt.stop(outer.attempt.thread)
-    raise_stop(execution.stopped.with_traceback(error.__traceback__))
+    raise_stop(call.state, execution.stopped.with_traceback(error.__traceback__))
 
 
-def raise_stop(error: Exception) -> NoReturn:
-    """Raise a stop in the job's code."""
+def raise_stop(state: RunState, error: Exception) -> NoReturn:
+    """Raise a stop in the job's code. In a strict job, it passes `except Exception`."""
     if type(threading.current_thread()).__module__ == "multiprocessing.dummy":  # a BaseException would hang its pool
         raise error
     if in_loop():
@@ -78,6 +87,8 @@ def raise_stop(error: Exception) -> NoReturn:
             # For any other error, a task group of Python 3.13 would cancel the job's cleanup, too.
             if task.cancelling() and task is not main_task.get() and type(error) is TimeLimitExceeded:
                 raise asyncio.CancelledError
+    if not state.strict and state.skipped_calls <= CAUGHT_MAX:
+        raise error
     raise as_stopped(error) from None
 
 

@@ -208,10 +208,11 @@ def test_wait_first_times_out_until_the_event_comes_and_returns_it_once(days):
     assert days.result(job_id) == [None, "add", None, "pay"]
 
 
-def test_wait_first_with_only_used_events_fails_the_job(days):
+def test_wait_first_with_only_used_events_returns_one_again_with_a_warning(days):
     days.queue.send(job_id := days.queue.push(loop.bind(["add"], 2)), "add")
     days.work()
-    assert "'turn 1' has nothing to wait for" in days.queue.job(job_id).error
+    assert "'turn 1' has nothing to wait for" in days.queue.job(job_id).warnings[0].message
+    assert days.result(job_id) == ["add", "add"]
 
 
 @callboard.job(name="answers.twice")

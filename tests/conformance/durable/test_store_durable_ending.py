@@ -46,7 +46,7 @@ def remove(name, after_s=0):
 
 def interpret(*program):
     job = current_job()
-    for number, (verb, *args) in enumerate(program):
+    for number, (verb, *args) in enumerate(program, 10):  # no child is named by an attempt's number
         name = f"{verb} {number}"
         match verb:
             case "make":
@@ -251,12 +251,18 @@ def test_retry_starts_a_child_again_whose_job_was_cancelled(engine):
     assert engine.rig.state(job_id) is JobState.COMPLETED
 
 
-def test_uncaught_failure_of_a_child_fails_the_parent_at_once(engine):
-    assert engine.rig.state(start(engine, make("a"), child(FAIL), job=lenient)) is JobState.FAILED
+def test_uncaught_failure_of_a_child_fails_a_strict_parent_at_once(engine):
+    assert engine.rig.state(start(engine, make("a"), child(FAIL))) is JobState.FAILED
+
+
+def test_other_parent_uses_its_attempts_with_a_warning(engine):
+    job_id = start(engine, make("a"), child(FAIL), job=lenient)
+    assert (engine.rig.state(job_id), warnings_of(engine, job_id)) == (JobState.DELAYED, ["child_not_retried"])
+    assert finish(engine) == "a -a"
 
 
 def test_parent_that_names_children_by_attempt_is_retried(engine):
-    @callboard.job(name="ending.numbered", retry_after=0)
+    @callboard.job(name="ending.numbered", retry_after=0, strict=True)
     def numbered():
         job = current_job()
         job.run(f"try {job.attempt}", strict.bind([FAIL] if job.attempt == 1 else []))
@@ -455,7 +461,7 @@ def test_purge_deletes_the_workflow_of_a_child_that_falls_asleep_meanwhile(engin
     assert (purge(engine).count, engine.rig.store.jobs(JobState.FAILED, "q", 9)) == (3, ())
 
 
-@callboard.job(name="ending.batch")
+@callboard.job(name="ending.batch", strict=True)
 def batch():
     flow = callboard.Workflow("batch").add("all", [
         lenient.bind([make("a")]), lenient.bind([WAIT, make("b")]), lenient.bind([["fail", "c"]])])

@@ -25,6 +25,7 @@ from callboard.core.records import JobState
 from callboard.healthcheck import HealthChecker
 from callboard.reads.histories import read_history
 from callboard.reads.sleepers import count_sleepers
+from callboard.runtime.metrics import of_cluster
 from callboard.web.access import Role
 from callboard.why import reason_of
 
@@ -85,6 +86,32 @@ def days(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> Shown:
     monkeypatch.setattr(callboard.Client, "_live", lambda self: (tuple(self.store.sessions()), None))
     monkeypatch.setattr(callboard.Client, "events", lambda *_, **__: iter(()))
     return Shown(rig)
+
+
+@callboard.job(name="shown.repeats")
+def repeats():
+    for _ in range(2):
+        callboard.current_job().step("same", int)
+
+
+@callboard.job(name="shown.above")
+def above(levels: int):
+    callboard.current_job().run("below", above.bind(levels - 1) if levels else repeats.bind())
+
+
+def test_refused_job_shows_with_what_waits_behind_it(days: Shown):
+    top, follower = (days.queue.push(job, serial="k") for job in (above.bind(1), text.bind(1)))
+    days.work()
+    (refused,) = (job.id for job in days.queue.jobs(state="failed"))
+    assert f"`callboard cancel '{refused}'` undoes it" in days.why(refused).sentence
+    assert all(f"Job {refused} was refused" in days.why(job_id).sentence for job_id in (top, follower))
+    status = days.board.client.status()
+    assert (status.health, days.queue.health().status) == ("warning", "warning")
+    assert status.summary.startswith("A refused job needs a decision")
+    assert "1 refused job needs a decision, and 3 more jobs wait" in days.page("")
+    assert all(part in days.page("job", id=refused) for part in ("nothing is undone yet", "Cancel"))
+    assert {one.name: one.samples[0].value for one in of_cluster(days.rig.store) if "refused" in one.name} == {
+        "callboard_jobs_refused": 1, "callboard_jobs_behind_refused": 3}
 
 
 def heading(page: str) -> str:

@@ -82,5 +82,6 @@ def test_executor_stops_durable_jobs(tmp_path, executor):
         assert (end_of("stuck"), queue.job("stuck").error_kind) == (("failed", ["pay"]), "StepFailed")
         assert "warning: step 'pay' has a timeout of 60 s" in place.ok("job", "stuck")
         assert [(event["job"], event["code"]) for event in node.events if event["event"] == "job.warning"] == [
+            ("order", "step_skipped"), ("async_order", "step_skipped"),
             ("stuck", "step_timeout_too_long"), ("stuck", "step_still_running")]
         assert queue.job("stuck").warnings[-1].code == "step_still_running"

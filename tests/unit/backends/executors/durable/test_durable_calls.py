@@ -86,27 +86,28 @@ def ignore(*_args, **_kwargs):
 
 def caught(job, item):
     with suppress(ValueError):
-        job.step("pay", int, item)
+        job.step("pay 0", int, item)
 
 
 CALLS = {
-    "position": lambda job, item: job.step("pay", ignore, item),
-    "keyword": lambda job, item: job.step("pay", ignore, row={"id": [item], "client": object()}),
-    "dataclass": lambda job, item: job.step("pay", ignore, Invoice(item)),
-    "partial": lambda job, item: job.step("pay", partial(ignore, item)),
-    "lambda": lambda job, item: job.step("pay", lambda: ignore(item)),
-    "default": lambda job, item: job.step("pay", lambda one=item: ignore(one)),
-    "async": lambda job, item: asyncio.run(job.astep("pay", lambda: ignore(item))),
-    "child": lambda job, item: job.run("pay", as_job(lambda item: item).bind(item)),
+    "position": lambda job, item: job.step("pay 0", ignore, item),
+    "keyword": lambda job, item: job.step("pay 0", ignore, row={"id": [item], "client": object()}),
+    "dataclass": lambda job, item: job.step("pay 0", ignore, Invoice(item)),
+    "partial": lambda job, item: job.step("pay 0", partial(ignore, item)),
+    "lambda": lambda job, item: job.step("pay 0", lambda: ignore(item)),
+    "default": lambda job, item: job.step("pay 0", lambda one=item: ignore(one)),
+    "async": lambda job, item: asyncio.run(job.astep("pay 0", lambda: ignore(item))),
+    "child": lambda job, item: job.run("pay 0", as_job(lambda item: item).bind(item)),
     "failure": caught,
-    "method": lambda job, item: job.step("pay", Invoice(item).show),
-    "changed record": lambda job, item: job.step("pay", Invoice(item).pay),
-    "changed dict": lambda job, item: job.step("pay", lambda row: row.update(paid=True), {"id": item}),
-    "sqlite3 row": lambda job, item: job.step("pay", ignore, sqlite_row(item)),
-    "SQLAlchemy row": lambda job, item: job.step("pay", ignore, sqlalchemy_row(item)),
-    "SQLAlchemy mapping": lambda job, item: job.step("pay", ignore, sqlalchemy_row(item)._mapping),
-    "SQLAlchemy model": lambda job, item: job.step("pay", ignore, loaded_customer(item)),
+    "method": lambda job, item: job.step("pay 0", Invoice(item).show),
+    "changed record": lambda job, item: job.step("pay 0", Invoice(item).pay),
+    "changed dict": lambda job, item: job.step("pay 0", lambda row: row.update(paid=True), {"id": item}),
+    "sqlite3 row": lambda job, item: job.step("pay 0", ignore, sqlite_row(item)),
+    "SQLAlchemy row": lambda job, item: job.step("pay 0", ignore, sqlalchemy_row(item)),
+    "SQLAlchemy mapping": lambda job, item: job.step("pay 0", ignore, sqlalchemy_row(item)._mapping),
+    "SQLAlchemy model": lambda job, item: job.step("pay 0", ignore, loaded_customer(item)),
 }
+ONLY_WARN = {"lambda", "default", "async", "method", "changed record", "changed dict"}
 
 
 @pytest.mark.parametrize("strict", [False, True])
@@ -121,8 +122,22 @@ def test_other_arguments_in_a_replay_are_reported(lab, call, strict):
     lab.start(pay_all, strict=strict)
     assert warnings_of(lab) == []
     unpaid.pop(0)
-    assert lab.work(5) == ["failed" if strict else "completed"]
-    assert warnings_of(lab) == [("arguments_changed", "pay")] * (not strict)
+    fails = strict and call not in ONLY_WARN
+    assert lab.work(5) == ["failed" if fails else "completed"]
+    assert warnings_of(lab) == ([] if fails else [("arguments_changed", "pay 0")])
+
+
+@pytest.mark.parametrize(("name", "outcome"), [
+    *((name, "failed") for name in ("3", "pay 3", "pay-3", "pay_3", "pay[3]", "order:17 mail")),
+    *((name, "completed") for name in ("mail", "upload to s3", "v2", "pay 0b5e7c1a-1234-4abc-9def-0123456789ab"))])
+def test_changed_argument_fails_only_a_call_with_a_number_in_its_name(lab, name, outcome):
+    lab.start(lambda: [current_job().step(name, ignore, uuid.uuid4()), current_job().sleep("nap", 5)], strict=True)
+    assert (lab.work(5), bool(warnings_of(lab))) == ([outcome], outcome == "completed")
+
+
+def test_lambda_that_returns_a_record_is_told_to_pass_the_function(lab):
+    lab.start(lambda: current_job().step("read", lambda: Invoice("a")))
+    assert "pass a function with `-> Invoice` itself" in lab.queue.job(lab.id).error
 
 
 def test_clients_tokens_and_results_raise_no_alarm(lab):
@@ -238,7 +253,8 @@ def test_push_hooks_see_the_context_of_the_calling_task(lab, monkeypatch):
 
 
 @pytest.mark.parametrize("how", [lambda step: step, asyncio.gather])
-def test_async_step_that_changes_the_state_fails_the_job(lab, how):
+@pytest.mark.parametrize("strict", [False, True])
+def test_async_step_that_changes_the_state_is_reported(lab, how, strict):
     async def answer(messages):
         await asyncio.sleep(0)
         messages.append("answer")
@@ -246,7 +262,9 @@ def test_async_step_that_changes_the_state_fails_the_job(lab, how):
     async def chat():
         await how(current_job().astep("answer", answer, current_job().state.setdefault("messages", [])))
 
-    assert (lab.start(chat, serial="chat"), lab.queue.state("chat")) == (["failed"], {})
+    assert (lab.start(chat, serial="chat", strict=strict), lab.queue.state("chat"), warnings_of(lab)) == (
+        (["failed"], {}, []) if strict else
+        (["completed"], {"messages": ["answer"]}, [("state_changed_in_step", "answer")]))
 
 
 def test_other_task_may_change_the_state_during_a_step(lab):
@@ -311,21 +329,22 @@ def test_same_arguments_in_a_replay_raise_no_alarm(lab, call):
     assert (lab.work(5), warnings_of(lab)) == (["completed"], [])
 
 
-def test_methods_of_clients_and_records_that_steps_fill_raise_no_alarm(lab):
+def test_methods_of_clients_only_warn_and_records_that_steps_fill_raise_no_alarm(lab):
     counter_class = dataclasses.make_dataclass("Counter", ["calls"], slots=True)
 
     def order():
         job, draft, counter = current_job(), {"name": "a"}, counter_class(0)
         SHARED.calls += 1
-        job.step("global", SHARED.show)
-        job.step("secret", Gateway(uuid.uuid4().hex))
+        job.step("global 1", SHARED.show)
+        job.step("secret 1", Gateway(uuid.uuid4().hex))
         job.step("save", lambda: draft.update(id=7))
         job.step("send", lambda: draft.update(sent=True))
         job.step("count", Invoice.pay, counter)
         job.step("read", ignore, counter)
         job.sleep("nap", 5)
 
-    assert (lab.start(order, strict=True), lab.work(5), warnings_of(lab)) == (["asleep"], ["completed"], [])
+    assert (lab.start(order, strict=True), lab.work(5)) == (["asleep"], ["completed"])
+    assert [name for _, name in warnings_of(lab)] == ["global 1", "secret 1"]
 
 
 def test_checksum_of_a_record_ignores_defaults_and_cached_values():

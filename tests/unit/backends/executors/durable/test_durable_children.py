@@ -32,7 +32,7 @@ def test_a_test_sees_children_in_their_order_and_cancels_one():
 def test_a_retry_starts_a_cancelled_child_again_after_it_was_pruned():
     child = as_job(lambda: callboard.current_job().receive("go"))
     with open_lab() as lab:
-        lab.start(lambda: callboard.current_job().run("child", child.bind()))
+        lab.start(lambda: callboard.current_job().run("child", child.bind()), strict=True)
         lab.queue.cancel(lab.queue.children(lab.id)[0].id)
         assert lab.work() == ["failed"]
         lab.queue.store.prune_finished()

@@ -57,7 +57,8 @@ def test_stop_takes_no_fallback_and_runs_cleanup(lab, caught, stop, outcome):
     assert (lab.work(9), lab.did) == (["completed"], ["unlock", "card", "ship"])
 
 
-def test_stop_is_caught_by_its_name_and_not_as_any_error(lab):
+@pytest.mark.parametrize(("strict", "did"), [(True, [9]), (False, ["fallback outside a step"])])
+def test_except_exception_sees_a_stop_unless_the_job_is_strict(lab, strict, did):
     def order():
         try:
             with suppress(Exception):
@@ -66,7 +67,66 @@ def test_stop_is_caught_by_its_name_and_not_as_any_error(lab):
         except Snooze as snooze:
             lab.do(snooze.after)
 
-    assert (lab.start(order), lab.did) == (["snoozed"], [9])
+    assert (lab.start(order, strict=strict), lab.did) == (["snoozed"], did)
+
+
+def test_handler_that_raises_again_cleans_up_at_a_timeout(lab):
+    def load():
+        try:
+            current_job().step("read", time_out)
+        except Exception:
+            current_job().step("mark", lab.do, "marked")
+            raise
+
+    assert (lab.start(load, max_attempts=1), lab.did, warnings_of(lab)) == (["failed"], ["marked"], [])
+
+
+def test_stop_leaves_a_retry_loop_that_catches_everything(lab):
+    def load():
+        for _ in range(1_000):
+            with suppress(Exception):
+                current_job().step("read", time_out)
+            lab.do("again")
+
+    assert (lab.start(load, max_attempts=1), len(lab.did)) == (["failed"], stops.CAUGHT_MAX + 1)
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_step_that_a_handler_may_not_run_is_reported(lab, strict):
+    def load():
+        try:
+            current_job().step("read", time_out)
+        except TimeLimitExceeded:
+            current_job().step("mark", lab.do, "marked")
+
+    lab.start(load, max_attempts=1, strict=strict)
+    assert (lab.did, warnings_of(lab)) == ([], [("step_skipped", "mark")])
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("in_backoff", [False, True])
+def test_cancel_in_a_backoff_reports_the_step_in_finally(lab, is_async, in_backoff):
+    card = callboard.step(lab.do, retry_after=60)
+
+    def order():
+        try:
+            current_job().step("card", card, "card", 1)
+        finally:
+            current_job().step("unlock", lab.do, "unlock")
+        current_job().receive("delivered")
+
+    async def aorder():
+        try:
+            await current_job().astep("card", card, "card", 1)
+        finally:
+            await current_job().astep("unlock", lab.do, "unlock")
+        await current_job().areceive("delivered")
+
+    lab.start(aorder if is_async else order)
+    lab.work(0 if in_backoff else 100)
+    assert warnings_of(lab) == []
+    lab.queue.cancel(lab.id)
+    assert warnings_of(lab) == ([("step_skipped", "unlock")] if in_backoff else [])
 
 
 def test_timeout_swallowed_between_steps_allows_only_cleanup(lab):
