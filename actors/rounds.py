@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.actors.assigner import Assigner
 from callboard.actors.base import DISPATCHER, WORKER, Actor, Component, handles
+from callboard.actors.outliers import OutlierDetector
 from callboard.actors.unroutable import Rerouter
 from callboard.core.errors import QueueFull
-from callboard.core.leader import assignment
+from callboard.core.leader import assignment, outliers
 from callboard.core.leader.direct_dispatch import direct_dispatches
 from callboard.core.leader.dispatch import Dispatch, NextAction
 from callboard.core.leader.session_cache import KEEP_FROM, CachedSessions, complete, keep, merge
@@ -23,13 +24,14 @@ from callboard.core.records import (
     LeaderPoll,
     Plan,
     SessionId,
+    SessionView,
     Survey,
     TakenJobs,
 )
 from callboard.core.scheduling.opening_hours import closed_of, next_change_s, openings, without_closed
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
     from callboard.actors.base import Parts
     from callboard.actors.failure_detector import FailureDetector
@@ -199,6 +201,8 @@ class Rounds(Component):
         self.assigner = Assigner(parts)
         self._rerouter = Rerouter(parts, reroute_s, self.assigner)
         self.hours = KnownHours(parts)
+        self._outliers = OutlierDetector(parts)
+        self._sessions: tuple[SessionView, ...] = ()
         self.due_at_s = self._polled_s = 0.0
         self._has_direct_dispatch = parts.store.characteristics.direct_dispatch
 
@@ -207,6 +211,7 @@ class Rounds(Component):
         self._credits = assignment.Credits()
         self.session_cache.begin()
         self._rerouter.begin()
+        self._outliers = OutlierDetector(self.parts)
         self.due_at_s, self.hours.until_s = 0.0, -math.inf
         self.state, self.assigner.dispatch_rules = self.state.begun(), ()
 
@@ -221,7 +226,7 @@ class Rounds(Component):
     def eager_round(self, epoch: Epoch) -> None:
         """Apply the eager plan, then run a full round unless no jobs remain."""
         self.state, plan = self.state.take_ahead()
-        if not plan.empty and self._trusted() and self.now() < self.hours.until_s:
+        if not plan.empty and self._trusted() and self.now() < self.hours.until_s and not self._outliers.steers():
             given = self._deliver(self.assigner.assign(epoch, plan, self.delivery.session))
             if self.state.after_ahead(planned=plan.jobs, given=given) is NextAction.WAIT:
                 self.state = self.state.with_ahead(plan)
@@ -241,7 +246,7 @@ class Rounds(Component):
                 self._assign(epoch, survey)
             else:  # a queue may have closed during the store calls
                 self.later(POLL_GAP_S, Round())
-            self.state = self.state.prepared(self.delivery.session, self.hours.queues)
+            self.state = self.state.prepared(self.delivery.session, self._unprepared_queues())
         self._health.back()
         self._health.report_progress()
 
@@ -249,7 +254,7 @@ class Rounds(Component):
         """Store changes and assign the jobs that they make ready, in one operation. Another round gets any others."""
         then = NextAction.ROUND  # also without an answer, since no notification announces these jobs
         try:
-            plan, others = self._plan_for(epoch, write)
+            plan, others = (Plan(), 0) if self._outliers.steers() else self._plan_for(epoch, write)
             if not (may_assign and self._trusted() and self.now() < self.hours.until_s):
                 plan = Plan()
             receipt = self.assigner.assign(epoch, plan._replace(changes=write.changes), self.delivery.session)
@@ -271,7 +276,7 @@ class Rounds(Component):
         seen = None if write.needs_survey else self.state.presumed()
         if seen is None:
             seen = self._note(self._survey(epoch))
-            self.state = self.state.prepared(self.delivery.session, self.hours.queues)
+            self.state = self.state.prepared(self.delivery.session, self._unprepared_queues())
         expected = without_closed(seen._replace(ready=Counter(seen.ready) + Counter(write.admitted)), self.hours.closed)
         plan = self._plan(expected) if write.route is None else write.route(expected, self._plan)
         return plan, sum(seen.ready.values())
@@ -300,16 +305,39 @@ class Rounds(Component):
 
     def _note(self, survey: Survey) -> Survey:
         """Record a survey, and return it with only the sessions that may receive jobs."""
-        seen = self._detector.trusted(survey)
+        seen = self._eligible(survey)
         single_node = all(view.session == self.delivery.session for view in survey.sessions)
         if self.state.single_node and not single_node:
             self.later(0.0, CheckSessionsDue())  # there is now another node to watch
         self.state = self.state.surveyed(seen, single_node=single_node)
         return seen
 
+    def _eligible(self, survey: Survey) -> Survey:
+        self._sessions = survey.sessions
+        return outliers.without(self._detector.trusted(survey), self._outliers.held)
+
+    def _unprepared_queues(self) -> Collection[str]:
+        """Return the queues that get no eager plan and no direct dispatch."""
+        return self._outliers.queues.union(self.hours.queues)
+
+    def _steered_plan(self, survey: Survey) -> Plan:
+        """Plan a round, with its trials and retries. A plan that routes prefetched jobs keeps its order."""
+        usual = Plan()
+
+        def decide(seen: Survey) -> Plan:
+            nonlocal usual
+            usual = self._plan(seen)
+            return usual
+
+        plan = self._flows.plan(self._note(survey), decide)
+        if plan != usual or not self._outliers.steers():
+            return plan
+        plan = self._outliers.steer(plan, self._detector.trusted(survey), self._credits.turns.closed)
+        return plan if self.now() < self.hours.until_s else Plan()  # a queue may have closed during its reads
+
     def _assign(self, epoch: Epoch, survey: Survey) -> None:
         most = self.assigner.most
-        plan = self._flows.plan(self._note(survey), self._plan)
+        plan = self._steered_plan(survey)
         ready = sum(survey.ready.values())
         if plan.empty:
             if self.state.after_no_plan(ready) is NextAction.WAIT:
@@ -337,7 +365,7 @@ class Rounds(Component):
             self.tell(DISPATCHER, Round())
 
     def _dispatch_rules(self) -> tuple[DirectDispatch, ...]:
-        return (direct_dispatches(self.state.seen, self.delivery.session, self.hours.queues)
+        return (direct_dispatches(self.state.seen, self.delivery.session, self._unprepared_queues())
                 if self._has_direct_dispatch else ())
 
     def _reroute(self, epoch: Epoch, survey: Survey) -> None:
@@ -362,7 +390,7 @@ class Rounds(Component):
     def polled(self, epoch: Epoch, seen: LeaderPoll, polled_s: float) -> None:
         """Request a round if a poll found jobs, or else bring the prepared plans up to date."""
         self._polled_s, self.due_at_s = polled_s, polled_s + seen.due_s
-        ready = seen.ready
+        self._sessions, ready = seen.sessions, seen.ready
         if ready and self.hours.closed and self.state.idle:  # they may all be of closed queues
             survey = self._survey(epoch)
             ready = bool(survey.ready or survey.isolated)
@@ -371,11 +399,21 @@ class Rounds(Component):
             self.state = self.state.woken()
             self.tell(DISPATCHER, Round())
         elif self.rests():
-            trusted = self._detector.trusted(Survey(seen.sessions, {}))
+            trusted = self._eligible(Survey(seen.sessions, {}))
             state = self.state.surveyed(trusted, single_node=self.state.single_node)
-            self.state = state.prepared(self.delivery.session, self.hours.queues)
+            self.state = state.prepared(self.delivery.session, self._unprepared_queues())
             if self._dispatch_rules() != self.assigner.dispatch_rules:
                 self._wait(epoch, 0)
+
+    def check_outliers(self, epoch: Epoch) -> float:
+        """Judge the pools, drop prepared plans if the verdict changed, and return the seconds until the next check."""
+        before = set(self._outliers.held)
+        try:
+            return self._outliers.check(epoch, self._sessions)
+        finally:
+            if set(self._outliers.held) != before:
+                self.state, self.assigner.dispatch_rules = self.state.begun(), ()
+                self.tell(DISPATCHER, Round())
 
     def read_hours(self, epoch: Epoch) -> float:
         """Read the opening hours, drop prepared plans if they changed, and return the seconds until the next read."""

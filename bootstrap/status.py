@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.definitions.signature_compat import A_FUNCTION, in_words
+from callboard.core.leader.stored_outliers import Outlier, read_outliers
 from callboard.core.leader.unroutable import missing, serves, takes
 from callboard.core.monitoring.attention import Stuck, held_up, stuck
 from callboard.core.monitoring.health import judge, stats_of, unserved
@@ -217,6 +218,8 @@ class Status:
         summary: One sentence for people, such as "7 jobs have failed, and pictures is behind."
         sleeping: The jobs that sleep, or wait for an event or a child. From 10,000 delayed jobs on, a lower bound.
         approvals: The open approvals, of up to 1,000 jobs.
+        outliers: The pools that get only trial jobs, each with `node`, `pool`, `ejected` and `reason`. An ejected one
+            makes the health at least "warning".
     """
 
     store: str
@@ -236,6 +239,7 @@ class Status:
     summary: str = ""
     sleeping: Total = field(default_factory=Total)
     approvals: Total = field(default_factory=Total)
+    outliers: tuple[Outlier, ...] = ()
 
     def to_dict(self) -> dict[str, Any]:
         """Return the status as plain data, for JSON."""
@@ -329,10 +333,12 @@ def _node(view: SessionView, fence: FenceView, replies: NodeStatus | None) -> No
 
 
 def with_warnings(status: Status, store: JobStore) -> Status:
-    """Return the status with the store's warnings. Raises StoreUnavailable."""
+    """Return the status with the store's warnings and the leader's outliers. Raises StoreUnavailable."""
     warnings = tuple(read_health(store).warnings())
-    return replace(status, warnings=warnings,
-                   health="warning" if warnings and status.health == "healthy" else status.health)
+    outliers = read_outliers(store, status.epoch, (node.session for node in status.nodes))
+    warns = bool(warnings) or any(one.ejected for one in outliers)
+    return replace(status, warnings=warnings, outliers=outliers,
+                   health="warning" if warns and status.health == "healthy" else status.health)
 
 
 def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts], history: History | None) -> Status:
@@ -360,6 +366,7 @@ def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts]
         [one.queue for one in queues_behind(status, now_ms)], status.approvals,
         long_waits=long_step_since_ms(status, now_ms) is not None,
         store_warnings=sum(one.kind != "refused" for one in status.warnings),
+        ejected=len({one.node for one in status.outliers if one.ejected}),
         refused=sum(one.value for one in status.warnings if one.kind == "refused"))))
 
 

@@ -11,6 +11,7 @@ from callboard.core.durable.dependents import awaited_by_end
 from callboard.core.durable.events import WaitKind
 from callboard.core.durable.sagas import undone_by
 from callboard.core.errors import CodecError, QueueError
+from callboard.core.leader.stored_outliers import read_outliers
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.key_capacity import BATCH
@@ -55,7 +56,9 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
     plan = None if flow is None else plan_of(flow)
     steps_asleep = sleepers_in(store, row.id, plan.steps) if plan is not None and row.name == FLOW_NAME else ()
     failed_flow = store.job(flow_of(row.id)) if plan is not None and plan.root is Root.FAILED else None
-    around = WaitContext(now_ms, store.fence(), counts, client.living(), unroutable,
+    fence, sessions = store.fence(), client.living()
+    around = WaitContext(now_ms, fence, counts, sessions, unroutable,
+                         outliers=read_outliers(store, fence.epoch, (view.session for view in sessions)),
                          ends_ms=None if ends_s is None else ends_s * 1000,
                          plan=plan, waiting=_waiting_job(store, row),
                          hours=openings(store, [row.queue]).get(row.queue), asleep=_asleep(store, row),

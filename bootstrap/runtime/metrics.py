@@ -10,6 +10,7 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
 from callboard.core.execution.meter import BUCKETS_S, OUTCOMES, SERIES_MAX, Histogram
+from callboard.core.leader.stored_outliers import read_outliers
 from callboard.core.monitoring.store_health import StoreHealth, WarningKind, read_health
 from callboard.core.monitoring.waiting import Waits, within_hours
 from callboard.core.monitoring.waits import read_waits
@@ -157,6 +158,11 @@ def of_cluster(store: JobStore) -> Iterator[Metric]:
     found = within_hours(read_waits(store, counts, now_ms), hours)
     yield from _of_waits({queue: found.get(queue, Waits()) for queue in queues}, now_ms)
     yield GaugeMetricFamily("callboard_nodes", "Live nodes", value=len(sessions))
+    ejected = GaugeMetricFamily("callboard_node_ejected", "1 while a node's pool is ejected, 0 while on probation",
+                                labels=["node", "pool", "name", "error"])
+    for outlier in read_outliers(store, store.fence().epoch, (view.session for view in sessions)):
+        ejected.add_metric([outlier.node, outlier.pool, outlier.name, outlier.error], outlier.ejected)
+    yield ejected
     yield from _of_store(read_health(store))
 
 

@@ -115,8 +115,11 @@ def _row(context: PageContext, node: NodeView, jobs: Sequence[RunningView], reco
         words.append("does not answer")
     if restarts := sum(node.restarts.values()):
         words.append(f"{restarts:,} actor restart{'s' * (restarts != 1)}")
+    outliers = [one for one in snapshot.status.outliers if one.node == node.node]
+    words += [one.reason for one in outliers]
     tag = ", ".join(word for word, true in (("leads", node.leader), ("draining", node.draining),
-                                            ("runs one job alone", node.isolating)) if true)
+                                            ("runs one job alone", node.isolating),
+                                            *{one.state: True for one in outliers}.items()) if true)
     order = COMMANDS["undrain" if node.draining else "drain"]
     return Row(
         node.node, tag, "; ".join(words), f"{held:,} of {node.slots:,}", _area(context, node.node, node.slots),

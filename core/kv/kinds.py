@@ -123,6 +123,8 @@ KINDS: Final = {
     "minute": Kind(Owner.CLUSTER, End.REPLACED),
     "period": Kind(Owner.CLUSTER, End.REPLACED),
     CAUSES: Kind(Owner.CLUSTER, End.REPLACED),
+    "runs": Kind(Owner.NODE, End.AGE, _HOUR_MS),
+    "outliers": Kind(Owner.CLUSTER, End.REPLACED),
     "census": Kind(Owner.CLUSTER, End.AGE, _HOUR_MS),
     "change": Kind(Owner.CLUSTER, End.AGE, CHANGE_TTL_MS),
     "cron": Kind(Owner.CLUSTER, End.OPERATOR),

@@ -110,6 +110,7 @@ from callboard.core.messages.work import (
     Marked,
     MinuteDue,
     Notified,
+    OutliersDue,
     PollDue,
     ProgressDue,
     PruneDue,

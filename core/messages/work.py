@@ -247,6 +247,13 @@ class HoursDue(Message, frozen=True):
     coalesced: ClassVar[bool] = True
 
 
+@message(160)
+class OutliersDue(Message, frozen=True):
+    """Notification or timer to Dispatcher: pools may have reported their runs."""
+
+    coalesced: ClassVar[bool] = True
+
+
 @message(79)
 class MinuteDue(Message, frozen=True):
     """Timer to Worker and Dispatcher: a minute is over, for the history."""

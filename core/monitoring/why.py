@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.config import queue_flag
 from callboard.core.definitions.signature_compat import in_words
 from callboard.core.error_record import UNREADABLE, read_error
 from callboard.core.leader.isolation import ALONE_S
+from callboard.core.leader.outliers import queues_of, without
 from callboard.core.leader.unroutable import awaited, is_unroutable, missing, serves, takes, unroutable_list
 from callboard.core.lifecycle import LIVE, Event, isolated
 from callboard.core.limits.wait_lists import resting_queue
 from callboard.core.limits.wait_reason import describe_wait
 from callboard.core.monitoring.family import Remedy, describe_remedy
 from callboard.core.monitoring.sleepers import describe_asleep, describe_steps_asleep
-from callboard.core.records import JobState, UnroutableGroup, UnroutableJobs
+from callboard.core.records import JobState, SessionId, Survey, UnroutableGroup, UnroutableJobs
 from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import FLOW_NAME, flow_of
 from callboard.core.storage.wait_lists import is_unfinished_fork
@@ -23,6 +24,7 @@ from callboard.core.text.printable import first_line, span
 from callboard.core.workflows.wait_reason import describe_waiting
 
 if TYPE_CHECKING:
+    from callboard.core.leader.stored_outliers import Outlier
     from callboard.core.leader.unroutable import Missing
     from callboard.core.limits.wait_reason import WaitingJob
     from callboard.core.monitoring.sleepers import Sleeper
@@ -59,6 +61,7 @@ class WaitContext:
         remedy: The way to recover it or its workflow from a failure, or a cancelled job's compensations.
         follows: The key for which the job was prefetched and which it does not hold yet; otherwise empty.
         hints: False omits what the dashboard shows by other means: commands to type, the parent, "it does not wait".
+        outliers: The pools that get only trial jobs.
     """
 
     now_ms: int
@@ -77,6 +80,7 @@ class WaitContext:
     follows: str = ""
     remedy: Remedy | None = None
     hints: bool = True
+    outliers: tuple[Outlier, ...] = ()
 
 
 class Reason(NamedTuple):
@@ -98,6 +102,7 @@ def why(job: JobRecord, around: WaitContext) -> Reason:
     besides = describe_steps_asleep(around.steps_asleep, around.now_ms, hints=around.hints)
     if around.hints and around.parent and (around.remedy is None or around.remedy.retry.id != around.parent):
         besides += f". Job {around.parent} started {'this workflow' if job.name == FLOW_NAME else 'it'}"
+    besides += "".join(f". Besides, {one}" for one in _outliers(job, around)[:_NAMES_MAX])
     reason = reason._replace(sentence=reason.sentence + besides)
     closed = _outside_hours(job, around) if job.state in {JobState.WAITING, JobState.DELAYED, JobState.READY} else None
     if closed is not None and reason.code != closed.code:
@@ -108,6 +113,15 @@ def why(job: JobRecord, around: WaitContext) -> Reason:
     text = (f"Stops of its nodes have cut it off {stops} times, and it restarted each time: give nodes a longer "
             "--stop-grace, or let it keep what it has when `current_job().stopping`")
     return reason._replace(sentence=f"{reason.sentence}. {text}")
+
+
+def _outliers(job: JobRecord, around: WaitContext) -> list[Outlier]:
+    """Return the outliers that a ready job is kept from, or on which a job has failed."""
+    pools = {(view.session, pool.report.name) for view in around.sessions for pool in view.pools
+             if job.queue in queues_of(pool)}
+    has_failed = job.state in {JobState.DELAYED, JobState.FAILED} and job.error is not None
+    return [one for one in around.outliers if (one.session, one.pool) in pools
+            and (job.state is JobState.READY or (has_failed and one.node == job.node))]
 
 
 def _prefetched(job: JobRecord, around: WaitContext, reason: Reason) -> Reason:
@@ -246,7 +260,8 @@ def _ready(job: JobRecord, around: WaitContext) -> Reason:
         reason = check(job, around)
         if reason is not None:
             return reason
-    nodes = _open_nodes(job, around)
+    held = {(SessionId(one.session), one.pool) for one in around.outliers}
+    nodes = _open_nodes(job, replace(around, sessions=without(Survey(around.sessions, {}), held).sessions))
     return _isolated(job, nodes) if isolated(job.losses) else _crowded(job, around, nodes)
 
 

@@ -19,6 +19,7 @@ from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 
 from .entity_checks import EntityChecks
 from .limit_checks import LimitChecks
+from .outliers import Outage
 from .sleeper_checks import SleeperChecks
 from .snapshots import Seen, seen, touched
 from .workflow_checks import FlowChecks
@@ -75,6 +76,7 @@ class Checks:
         self.lives: dict[str, Process] = {}
         self._nodes: dict[SessionId, str] = {}
         self.flows = FlowChecks(store, self.rows, self.need)
+        self.outage = Outage(world, self.need)
         self.limits = LimitChecks(store, self.rows, self.need)
         self.entities = EntityChecks(store, self.rows, self.need)
         self.sleepers = SleeperChecks(world, self.need)

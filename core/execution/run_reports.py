@@ -1,0 +1,239 @@
+"""A pool's report of its recent runs, from which the leader finds outliers and places retries.
+
+Runs are ordered by their tokens, which the store issues in rising order. So reports compare without clocks.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from zlib import crc32
+
+from callboard.core.codec import decode, encode
+from callboard.core.error_record import read_error
+from callboard.core.errors import CodecError
+from callboard.core.kv.values import Change, Put
+from callboard.core.records import Completed, OutcomeKind, SessionId, Step, Token
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Mapping, Sequence
+
+    from callboard.core.kv.values import KvEntry
+    from callboard.core.records import Outcome, TakenJob
+
+RUNS: Final = "runs"
+"""The entry kind, and the topic that announces failures. The position is the write time."""
+EVIDENCE_S: Final = 600.0
+"""Time after its last failure for which a streak counts."""
+RETRY_S: Final = 30.0
+"""Time after its due time for which a retry is steered."""
+INTERVAL_S: Final = 3.0
+"""Minimum interval between reports without failures."""
+TYPES_MAX: Final = 100
+RETRIES_MAX: Final = 200
+NEVER: Final = Token(0, 0)
+_GAP_S: Final = 0.25
+_BURST: Final = 10
+"""Failures are reported at once, at most this often in a row, and then every `_GAP_S`."""
+_WINDOW: Final = 200
+_STREAK_WEIGHT_MAX: Final = 20
+"""A longer streak was an outage, and says little about the usual share of failures."""
+_SAMPLE: Final = 4
+_FAILURES: Final = frozenset({OutcomeKind.RETRY, OutcomeKind.FAILED, OutcomeKind.LOST})
+
+PoolId = tuple[SessionId, str]
+
+
+class TypeRuns(NamedTuple):
+    """A pool's recent runs of one job type.
+
+    Attributes:
+        completed: With `failed`, a sample of the runs before the streak.
+        streak: The number of different jobs that have failed since the last completion.
+        first_failed: With `last_failed`, the span of the streak.
+        error: The type of the last error; empty if errors are secret.
+    """
+
+    completed: int = 0
+    failed: int = 0
+    streak: int = 0
+    last_completed: Token = NEVER
+    first_failed: Token = NEVER
+    last_failed: Token = NEVER
+    error: str = ""
+
+    def after_completion(self, token: Token, jobs: int = 1) -> TypeRuns:
+        """Count completed runs. One that was assigned before the streak does not end it."""
+        completed, failed, last = self.completed + jobs, self.failed, max(token, self.last_completed)
+        while completed + failed > _WINDOW:
+            completed, failed = (completed + 1) // 2, failed // 2
+        if token < self.first_failed:
+            return self._replace(completed=completed, failed=failed, last_completed=last)
+        return TypeRuns(completed, failed + min(self.streak, _STREAK_WEIGHT_MAX), 0, last)
+
+    def after_failure(self, token: Token, error: str = "", *, is_repeat: bool = False) -> TypeRuns:
+        """Count a failed run. A job that has failed here before does not lengthen the streak."""
+        return self._replace(streak=max(1, self.streak) if is_repeat else self.streak + 1,
+                             first_failed=self.first_failed if self.streak else token,
+                             last_failed=max(token, self.last_failed), error=error)
+
+
+class Retry(NamedTuple):
+    """A job that has failed in a pool and will run again. `due_s` is by the clock of whoever holds this record."""
+
+    digest: int
+    queue: str
+    token: Token
+    due_s: float
+
+
+class RunReport(NamedTuple):
+    """One pool's report.
+
+    Attributes:
+        running: The job types that it runs now.
+        is_failing: Its last run, of whatever type, has failed.
+    """
+
+    types: Mapping[str, TypeRuns]
+    running: Collection[str] = ()
+    is_failing: bool = False
+    retries: Sequence[Retry] = ()
+
+
+def digest(job_id: str) -> int:
+    """Return the checksum by which reports name a job, since an erasure would have to find an id."""
+    return crc32(job_id.encode(errors="replace"))
+
+
+class RunLog:
+    """A pool's recent runs, and the pace of its reports."""
+
+    def __init__(self, *, names_errors: bool = True) -> None:
+        """Start without runs."""
+        self._names_errors = names_errors
+        self._types: dict[str, TypeRuns] = {}
+        self._failed_s: dict[str, float] = {}
+        self._retries: dict[int, Retry] = {}
+        self._running: Collection[str] = frozenset()
+        self._is_failing = self._has_changed = self._is_urgent = False
+        self._reported_s = self._paced_s = -math.inf
+
+    def add(self, outcomes: Sequence[Outcome | Completed], job_of: Callable[[Token], TakenJob | None],
+            now_s: float) -> None:
+        """Count the outcomes of runs."""
+        for end in outcomes:
+            job = job_of(end.held.token)
+            if job is None or job.step is not Step.HANDLE:
+                continue
+            if isinstance(end, Completed):
+                self._completed(job, end.jobs)
+            elif end.kind is OutcomeKind.COMPLETED:
+                self._completed(job, 1)
+            elif end.kind in _FAILURES:
+                self._failed(job, end, now_s)
+            elif end.kind is OutcomeKind.ASLEEP and self._is_failing:
+                self._is_failing, self._is_urgent = False, True
+
+    def sample(self, completed: Sequence[Outcome | Completed]) -> Sequence[Outcome | Completed]:
+        """Return the completions to count: only the last few, unless any of them might end a streak."""
+        return completed if self._failed_s else completed[-_SAMPLE:]
+
+    def _completed(self, job: TakenJob, jobs: int) -> None:
+        runs = self._types.pop(job.name, TypeRuns()).after_completion(job.token, jobs)
+        self._keep(job.name, runs)
+        if not runs.streak:
+            self._is_urgent |= self._failed_s.pop(job.name, None) is not None or self._is_failing
+            self._is_failing = False
+
+    def _failed(self, job: TakenJob, end: Outcome, now_s: float) -> None:
+        key = digest(job.id)
+        error = read_error(end.error).kind[:100] if self._names_errors else ""
+        is_repeat = self._retries.pop(key, None) is not None
+        self._keep(job.name, self._types.pop(job.name, TypeRuns()).after_failure(job.token, error, is_repeat=is_repeat))
+        self._failed_s[job.name] = now_s
+        self._is_failing = self._is_urgent = True
+        if end.kind is not OutcomeKind.FAILED:
+            self._retries[key] = Retry(key, job.queue, job.token, now_s + end.delay_s)
+            if len(self._retries) > RETRIES_MAX:
+                del self._retries[next(iter(self._retries))]
+
+    def _keep(self, name: str, runs: TypeRuns) -> None:
+        self._types[name] = runs
+        self._has_changed = True
+        if len(self._types) > TYPES_MAX:
+            self._forget(next(iter(self._types)))
+
+    def _forget(self, name: str) -> None:
+        del self._types[name]
+        self._failed_s.pop(name, None)
+
+    def tick(self, running: Collection[str], now_s: float) -> bool:
+        """Record the job types that run now, and drop old streaks. Return whether a report is due."""
+        self._has_changed |= running != self._running
+        self._running = running
+        for name in [name for name, at_s in self._failed_s.items() if now_s - at_s > EVIDENCE_S]:
+            self._forget(name)
+            self._is_urgent = True
+        return self.is_urgent(now_s) or (self._has_changed and now_s >= self._reported_s + INTERVAL_S)
+
+    def is_urgent(self, now_s: float) -> bool:
+        """Return whether the leader should hear at once of a failure or a recovery."""
+        return self._is_urgent and now_s >= self._paced_s
+
+    def report(self, pool: PoolId, now_s: float) -> Change:
+        """Return the write of the current report."""
+        retries = [(*one[:3], round((one.due_s - now_s) * 1000)) for one in self._retries.values()
+                   if now_s < one.due_s + RETRY_S]
+        data = encode(_plain([*pool, list(self._types.items()), sorted(self._running)[:TYPES_MAX], self._is_failing,
+                              retries]))
+        notify = (RUNS,) if self._is_urgent else ()
+        self._has_changed = self._is_urgent = False
+        self._reported_s, self._paced_s = now_s, max(self._paced_s, now_s - _BURST * _GAP_S) + _GAP_S
+        return Change([Put(RUNS, f"{pool[0]} {pool[1]}", data, from_now=True)], notify=notify)
+
+    def report_lost(self) -> None:
+        """Record that the last report was not stored."""
+        self._is_urgent = True
+
+
+def _plain(value: Any) -> Any:
+    items: Sequence[Any] = value
+    return [_plain(one) for one in items] if isinstance(value, tuple | list) else value
+
+
+def report_in(entry: KvEntry, written_s: float) -> tuple[PoolId, RunReport]:
+    """Decode a report that was written at `written_s` by the reader's clock. Raises CodecError."""
+    match decode(entry.data):
+        case [int(session), str(pool), [*types], [*running], bool(is_failing), [*retries], *_]:
+            return (SessionId(session), pool), RunReport(
+                dict(map(_type_in, types[:TYPES_MAX])), frozenset(map(str, running[:TYPES_MAX])), is_failing,
+                [_retry_in(one, written_s) for one in retries[:RETRIES_MAX]])
+        case _:
+            raise CodecError("not a report of runs")
+
+
+def _type_in(found: Any) -> tuple[str, TypeRuns]:
+    match found:
+        case [str(name), [int(completed), int(failed), int(streak), done, first, last, str(error), *_]] if min(
+                completed, failed, streak) >= 0:
+            return name[:255], TypeRuns(completed, failed, streak, _token_in(done), _token_in(first), _token_in(last),
+                                        error[:100])
+        case _:
+            raise CodecError("not the runs of a job type")
+
+
+def _retry_in(found: Any, written_s: float) -> Retry:
+    match found:
+        case [int(key), str(queue), token, int(due_in_ms), *_]:
+            return Retry(key, queue, _token_in(token), written_s + due_in_ms / 1000)
+        case _:
+            raise CodecError("not a retry")
+
+
+def _token_in(found: Any) -> Token:
+    match found:
+        case [int(epoch), int(seq)]:
+            return Token(epoch, seq)
+        case _:
+            raise CodecError("not a token")
