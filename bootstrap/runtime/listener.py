@@ -12,8 +12,7 @@ from urllib.parse import parse_qs, urlsplit
 
 from callboard.backends.extras import install
 from callboard.core.errors import InvalidArgument, QueueError, UsageError
-from callboard.core.execution.slots import wanted
-from callboard.core.scheduling.opening_hours import closed_of, openings
+from callboard.core.monitoring.demand import demand
 
 if TYPE_CHECKING:
     from prometheus_client.registry import Collector
@@ -115,8 +114,7 @@ class Listener:
                 case "/metrics":
                     return self._metrics(accept)
                 case "/scale":
-                    store, queues = self.store(), parse_qs(path.query).get("queue") or None
-                    number = wanted(store.counts(queues), closed_of(openings(store)))
+                    number = demand(self.store(), parse_qs(path.query).get("queue") or None, self.has_leader)
                     return Answer(HTTPStatus.OK, "application/json", json.dumps({"jobs": number}).encode())
                 case _:
                     return text_response(HTTPStatus.NOT_FOUND,
@@ -143,6 +141,10 @@ class Listener:
 
     def numbers(self) -> Collector:
         """Return the collector for /metrics. Called only if prometheus-client is installed."""
+        raise NotImplementedError
+
+    def has_leader(self) -> bool:
+        """Return whether a node leads. The store can't tell: it keeps the session of a last node that was killed."""
         raise NotImplementedError
 
     def store(self) -> JobStore:

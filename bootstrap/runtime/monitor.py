@@ -97,6 +97,10 @@ class Monitor(Listener):
         self._compare_clocks()
         return list(of_cluster(self._parts.store)) if self._parts.epoch[0] else []
 
+    def has_leader(self) -> bool:
+        """Return whether this or another node leads."""
+        return bool(self._parts.epoch[0]) or self._parts.cluster.leader() is not None
+
     def store(self) -> JobStore:
         """Return the node's store."""
         return self._parts.store

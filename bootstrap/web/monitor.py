@@ -45,6 +45,10 @@ class ClusterMonitor(Listener):
 
         return list(in_leaders_place(self._client.store, self._client.status().nodes))
 
+    def has_leader(self) -> bool:
+        """Return whether the last leader is alive."""
+        return self._client.store.fence().owner in {view.info.boot_id for view in self._client.living()}
+
     def store(self) -> JobStore:
         """Return the cluster's store."""
         return self._client.store

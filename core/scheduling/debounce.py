@@ -198,6 +198,12 @@ def waiting_in(store: KvStore, queues: Sequence[str] | None) -> list[KvEntry]:
     return sorted(found.values(), key=lambda entry: (entry.place, entry.id))
 
 
+def due_queues(store: KvStore, limit: int) -> list[str]:
+    """Return the queue of each of the first jobs that are due."""
+    (due,) = store.read_entries([InList(DEBOUNCE, limit=limit, last=None)]).entries
+    return [head.queue for entry in due if (head := _head(entry)) is not None]
+
+
 def find_job(store: JobStore, job_id: str) -> JobRecord | None:
     """Return the job of an id, also while it is debounced."""
     return store.job(job_id) or record_of(store, job_id, store.job)

@@ -1,5 +1,5 @@
 # KEDA starts and ends nodes by how many jobs could run now. The Service is in examples/deployment/kubernetes.yaml.
-# With no node left nobody could tell that there is work, so one stays.
+# It asks the nodes, so one stays. To scale to zero, ask `callboard web --monitor` instead: see docs/fleet.md.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:

@@ -48,6 +48,13 @@ def test_every_promise_holds_when_leaders_keep_no_unused_key_in_memory(seed, mon
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS[:25])
+def test_every_promise_holds_with_outlier_detection_under_the_other_loads(seed, monkeypatch):
+    monkeypatch.setattr("callboard.testing.simulation.node.has_outlier", lambda _seed: True)
+    simulate(seed, STEPS)
+
+
+@pytest.mark.slow
 def test_the_faults_bite():
     """A run in which nothing went wrong shows nothing."""
     happened = sum(map(happened_in, (*range(15), 32)), Counter())  # few seeds have a stale result

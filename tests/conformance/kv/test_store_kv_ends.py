@@ -17,6 +17,7 @@ from callboard.core.cluster.node_requests import asking
 from callboard.core.cluster.node_status import put_status
 from callboard.core.config import NodeConfig
 from callboard.core.durable.events import Reach, send
+from callboard.core.execution.run_reports import RunLog
 from callboard.core.kv.kinds import KINDS, End
 from callboard.core.kv.values import Change
 from callboard.core.limits.waiter_counts import put_counts
@@ -42,9 +43,9 @@ def test_only_settings_and_bounded_kinds_are_left_when_all_jobs_are_gone(rig, tm
     add_customer(engine, "acme")
     written = set(entries(store))
     debounce.push(store, "key", engine.queue.prepare(echo.bind(""), {}), 1.0, request_id="request")
-    store.apply_changes([Change([put_counts((), (), store.store_now_ms())])])
     status = NodeStatus("n", "killed", 1, leading=False, epoch=0, session=1, actors={}, pools=(), running=())
     store.apply_changes([Change([put_status(status, 0, ClusterKeys())]), asking({"a": 1}, AskStatus(), ClusterKeys())])
+    store.apply_changes([Change([put_counts((), (), store.store_now_ms())]), RunLog().report((1, "q"), 0.0)])
     engine.queue.push(echo.bind("bolt"), id="held", serial="held")
     engine.lead()
     outcome = engine.execute(engine.take())._replace(progress=(0.5, ""))

@@ -1,0 +1,28 @@
+"""The simulator notices when a broken node keeps getting jobs, or a healthy one is ejected."""
+
+from __future__ import annotations
+
+from simmutants import each, expect_caught
+
+from callboard.actors.outliers import OutlierDetector
+from callboard.core.leader import outliers
+from callboard.testing.simulation.outliers import has_outlier
+
+CALM_SEEDS = [seed for seed in range(0, 500, 5) if has_outlier(seed)]
+
+
+def an_ejected_pool_gets_jobs(patch):
+    patch(outliers, "without", lambda survey, _held: survey)
+
+
+def an_ejected_pool_gets_no_trial(patch):
+    patch(OutlierDetector, "_due_trials", lambda *_: {})
+
+
+def any_streak_ejects(patch):
+    patch(outliers, "_weigh", lambda suspect, *_: suspect._replace(is_held=True, strikes=outliers.STRIKES))
+
+
+@each((an_ejected_pool_gets_jobs, an_ejected_pool_gets_no_trial, any_streak_ejects))
+def test_the_mutant_is_caught(mutant, monkeypatch):
+    expect_caught(mutant, monkeypatch, CALM_SEEDS)
