@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import astuple, dataclass
+from dataclasses import astuple, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.codec import decode, encode
@@ -32,6 +32,7 @@ class Outlier:
         name: The name of the jobs that fail.
         failures: How many of them have failed in a row.
         error: The type of the last error. Empty with a payload key.
+        reason: The cause and the consequence, in words.
     """
 
     session: int
@@ -41,19 +42,19 @@ class Outlier:
     name: str
     failures: int
     error: str
+    reason: str = field(init=False)
 
     @property
     def state(self) -> str:
         """Either "ejected" or "on probation"."""
         return "ejected" if self.ejected else "on probation"
 
-    @property
-    def reason(self) -> str:
-        """The cause and the consequence, in words."""
+    def __post_init__(self) -> None:
         error = f" with {self.error}" if self.error else ""
         others = ", while other nodes complete them" if self.ejected else ""
-        return printable(f"{self.failures:,} {self.name} jobs in a row failed there{error}{others}; its pool "
-                         f"{self.pool} gets only single trial jobs until one completes")
+        object.__setattr__(self, "reason", printable(
+            f"{self.failures:,} {self.name} jobs in a row failed there{error}{others}; its pool {self.pool} gets only "
+            "single trial jobs until one completes"))
 
     def __str__(self) -> str:
         return f"node {printable(self.node)} is {self.state}: {self.reason}"
@@ -61,7 +62,7 @@ class Outlier:
 
 def outliers_change(outliers: Sequence[Outlier], epoch: int) -> Change:
     """Return the write of the whole list."""
-    data = encode([list(astuple(one)) for one in outliers[:_LISTED_MAX]])
+    data = encode([list(astuple(one)[:-1]) for one in outliers[:_LISTED_MAX]])
     return Change([Put(OUTLIERS, _ID, data, place=epoch) if outliers else Drop(OUTLIERS, _ID)])
 
 

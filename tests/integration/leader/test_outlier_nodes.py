@@ -62,7 +62,8 @@ def test_a_broken_leader_is_ejected_shown_and_restored(tmp_path):
         for command in (["status"], ["why", victim]):
             text = " ".join(place.ok(*command).split())
             assert ("node sick is ejected" in text, reason in text) == (True, True)
-        assert place.status()["health"] == "warning"
+        status = place.status()
+        assert (status["health"], reason in status["outliers"][0]["reason"]) == ("warning", True)
         (sample,) = next(one.samples for one in of_cluster(queue.store) if one.name == "callboard_node_ejected")
         assert (sample.labels["node"], sample.labels["error"], sample.value) == ("sick", "OSError", 1)
         board = Board(url_of(place))
