@@ -27,12 +27,11 @@ class RunReporter(Component):
         self._log = RunLog(names_errors=sealing_of(self.parts.store) is None)  # reports are not encrypted
         self._waits = self._is_lost = False
 
-    def ended(self, plain: Sequence[Outcome | Completed], others: Sequence[Outcome | Completed]) -> None:
+    def ended(self, outcomes: Sequence[Outcome | Completed]) -> None:
         """Count runs. A failure is reported before its outcome, so that the leader knows of it before the retry."""
         if self.parts.config.detects_outliers:
             log, now_s = self._log, self.now()
-            log.add(others, self._pool.held.get, now_s)
-            log.add(log.sample(plain), self._pool.held.get, now_s)
+            log.add(outcomes, self._pool.held.get, now_s)
             if log.is_urgent(now_s):
                 self._send()
 

@@ -13,13 +13,13 @@ from callboard.core.codec import decode, encode
 from callboard.core.error_record import read_error
 from callboard.core.errors import CodecError
 from callboard.core.kv.values import Change, Put
-from callboard.core.records import Completed, OutcomeKind, SessionId, Step, Token
+from callboard.core.records import Completed, Outcome, OutcomeKind, SessionId, Step, Token
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence
 
     from callboard.core.kv.values import KvEntry
-    from callboard.core.records import Outcome, TakenJob
+    from callboard.core.records import TakenJob
 
 RUNS: Final = "runs"
 """The entry kind, and the topic that announces failures. The position is the write time."""
@@ -39,6 +39,8 @@ _WINDOW: Final = 200
 _STREAK_WEIGHT_MAX: Final = 20
 """A longer streak was an outage, and says little about the usual share of failures."""
 _SAMPLE: Final = 4
+_COMPLETED: Final = OutcomeKind.COMPLETED
+_HANDLE: Final = Step.HANDLE
 _FAILURES: Final = frozenset({OutcomeKind.RETRY, OutcomeKind.FAILED, OutcomeKind.LOST})
 
 PoolId = tuple[SessionId, str]
@@ -121,23 +123,20 @@ class RunLog:
 
     def add(self, outcomes: Sequence[Outcome | Completed], job_of: Callable[[Token], TakenJob | None],
             now_s: float) -> None:
-        """Count the outcomes of runs."""
-        for end in outcomes:
-            job = job_of(end.held.token)
-            if job is None or job.step is not Step.HANDLE:
-                continue
-            if isinstance(end, Completed):
-                self._completed(job, end.jobs)
-            elif end.kind is OutcomeKind.COMPLETED:
-                self._completed(job, 1)
-            elif end.kind in _FAILURES:
-                self._failed(job, end, now_s)
-            elif end.kind is OutcomeKind.ASLEEP and self._is_failing:
+        """Count the outcomes of runs. Of completions, the last few do, unless any might end a streak."""
+        for other in [end for end in outcomes if type(end) is Outcome and end.kind is not _COMPLETED]:
+            if other.kind in _FAILURES and (job := job_of(other.held.token)) is not None and job.step is _HANDLE:
+                self._failed(job, other, now_s)
+            elif other.kind is OutcomeKind.ASLEEP and self._is_failing:
                 self._is_failing, self._is_urgent = False, True
-
-    def sample(self, completed: Sequence[Outcome | Completed]) -> Sequence[Outcome | Completed]:
-        """Return the completions to count: only the last few, unless any of them might end a streak."""
-        return completed if self._failed_s else completed[-_SAMPLE:]
+        last: dict[str, TakenJob] = {}
+        counts: dict[str, int] = {}
+        for end in outcomes if self._failed_s else outcomes[-_SAMPLE:]:
+            jobs = end.jobs if isinstance(end, Completed) else int(end.kind is _COMPLETED)
+            if jobs and (job := job_of(end.held.token)) is not None and job.step is _HANDLE:
+                last[job.name], counts[job.name] = job, counts.get(job.name, 0) + jobs
+        for name, job in last.items():
+            self._completed(job, counts[name])
 
     def _completed(self, job: TakenJob, jobs: int) -> None:
         runs = self._types.pop(job.name, TypeRuns()).after_completion(job.token, jobs)
