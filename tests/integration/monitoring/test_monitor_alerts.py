@@ -82,7 +82,7 @@ STORIES = {
         *ended("0x19 9x44"), *ended("0x19 9x44", name="send"), *ended("0x19 3x44", "lost")], last=62),
     **{f"the store warns of {kind}": Story([*node(), series("store_warning", "1x64", kind=kind)],
                                            f'alertname="Callboard{name}"', 5)
-       for kind, name in (("snapshot", "SnapshotHeld"), ("pruning", "PruningLags"),
+       for kind, name in (("snapshot", "SnapshotHeld"), ("pruning", "PruningLags"), ("refused", "JobsRefused"),
                           ("connections", "ConnectionsRunOut"), ("memory", "MemoryRunsOut"))},
     "deploys": Story(deploys(4, 12, slot=50, wait_s=30)),
     "all nodes are dead": Story([*node(last=2), *queue(first=2, last=2, slot=9, slots=0)], NOBODY, 4),
@@ -138,4 +138,4 @@ def test_each_scenario_fires_only_its_own_alert():
 def test_each_alert_has_a_story_and_they_are_few():
     alerts = re.findall(r"- alert: (\w+)", RULES.read_text())
     assert set(alerts) == {story.alert.split('"')[1] for story in STORIES.values() if story.alert}
-    assert len(alerts) <= 11
+    assert len(alerts) <= 12
