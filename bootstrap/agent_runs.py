@@ -149,6 +149,10 @@ class AgentRun:
         """Fail the job permanently, even if the agent's library catches the error."""
         self._steps.refuse(why)
 
+    def add_warning(self, code: str, name: str, message: str) -> None:
+        """Give the job a warning, which fails no strict job."""
+        self._steps.add_warning(code, name, message)
+
     def _free_name(self, label: str) -> str:
         """Return the label with its next number. A failed step frees its name, so a retry gets the same one."""
         label = _short(f"{self.name} {label}")

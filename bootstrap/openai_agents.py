@@ -34,6 +34,7 @@ try:
     from agents.tool import invoke_function_tool
     from agents.tool_context import ToolContext  # noqa: TC002 - the SDK reads the annotation
     from agents.usage import deserialize_usage, serialize_usage
+    from openai import BadRequestError, UnprocessableEntityError
     from openai.types.responses import Response
     from pydantic import PydanticUserError, TypeAdapter
     from pydantic_core import to_jsonable_python
@@ -387,7 +388,18 @@ class _Model(agents.Model):
     async def _streamed(self, *args: Any, **kwargs: Any) -> agents.ModelResponse:
         settings: agents.ModelSettings = kwargs["model_settings"]
         if settings.include_usage is None:  # a plain response has its usage without being asked
-            kwargs["model_settings"] = replace(settings, include_usage=True)
+            try:
+                return await self._read_stream(args, kwargs | {"model_settings": replace(settings, include_usage=True)})
+            except (BadRequestError, UnprocessableEntityError) as error:
+                if not any(word in str(error) for word in ("stream_options", "include_usage")):
+                    raise
+            self._run.add_warning("usage_refused", "include_usage", (
+                "the provider refuses to report a stream's usage, so each request is repeated without that, and its "
+                "tokens may not be counted: set ModelSettings(include_usage=False)"))
+        return await self._read_stream(args, kwargs)
+
+    async def _read_stream(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> agents.ModelResponse:
+        settings: agents.ModelSettings = kwargs["model_settings"]
         items: list[Any] = []
         final, last = None, "no event"
         async for event in self._model.stream_response(*args, **kwargs):

@@ -13,6 +13,7 @@ from callboard.core.monitoring.search import Term, fits, terms_of, typed, words_
 from callboard.core.monitoring.sleepers import is_asleep
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.records import JobState
+from callboard.core.storage import tags
 from callboard.core.storage.wait_lists import FOR_ADMISSION
 from callboard.core.text.printable import span
 from callboard.reads.jobs import STATES, view_of
@@ -91,7 +92,7 @@ def page(context: PageContext) -> dict[str, Any]:
     return {
         "query": text, "state": query.state, "states": _states(context), "named": named,
         "sentence": _sentence(found, query, number, later=bool(after) and query.searches),
-        "under": _under(found, query, number, skip), "actions": [] if after or skip
+        "under": _under(found, query, number, skip) + _tag_hint(context, query), "actions": [] if after or skip
         else _actions(context, query, number, found), "titles": _TITLES.get(query.state, ("State", "When")),
         "rows": [_row(context, job, query.state, found.steps.get(job.id)) for job in found.shown],
         "step": query.step, "links": search_links(context, query, found),
@@ -140,6 +141,15 @@ def _sentence(found: Found, query: Query, number: int, *, later: bool) -> str:
     if found.whole:
         return f"No {'further ' * later}job matches."
     return "No job in the index matches." if found.tag_whole else "No match so far."
+
+
+def _tag_hint(context: PageContext, query: Query) -> str:
+    """Return a sentence if a condition, such as step:3, is also the tag of a job."""
+    for term, tag in query.as_tags.items():
+        is_condition = term.key in query.conditions
+        if is_condition and context.person.sees and tags.read(context.client.store, tag, tags.Mark(), 1)[0]:
+            return f" {tag} was read as a condition. To find the jobs with that tag, search for tag:{tag}."
+    return ""
 
 
 def _under(found: Found, query: Query, number: int, skip: int) -> str:

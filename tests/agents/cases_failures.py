@@ -97,3 +97,10 @@ def test_context_that_is_not_restored_warns_or_fails(lab, real, strict, value):
     else:
         assert lab.finish() == "Done"
         assert [one.code for one in lab.queue.job(lab.id).warnings] == ["context_not_restored"]
+
+
+@pytest.mark.parametrize("real", ["OpenAI"], indirect=True)
+def test_provider_that_refuses_to_stream_its_usage_still_answers(lab, real, provider):
+    provider.refuses_usage = True
+    lab.twice(partial(output, real, real.model("Hello")))
+    assert (lab.finish(), [one.code for one in lab.queue.job(lab.id).warnings]) == ("Hello", ["usage_refused"])

@@ -76,6 +76,8 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         request = json.loads(self.rfile.read(int(self.headers["content-length"])))
         number, turn = self.server.turn_of(request)
+        if self.server.refuses_usage and "stream_options" in request:
+            turn = Failure(400, code="unknown parameter: stream_options")
         if isinstance(turn, Failure):
             self.reply({"error": {"message": "no", "code": turn.code}}, turn.status, turn.headers)
             return
@@ -100,6 +102,8 @@ class Handler(BaseHTTPRequestHandler):
 
 class Provider(ThreadingHTTPServer):
     """`requests` has all that were made, without their choice of streaming."""
+
+    refuses_usage = False
 
     def __init__(self, api):
         super().__init__(("127.0.0.1", 0), Handler)

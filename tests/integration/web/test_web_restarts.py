@@ -52,6 +52,13 @@ def test_search_lists_results_and_neither_shows_nor_matches_secrets():
     assert blind.http.get("/jobs", params={"q": WRONG}).status_code == 400
 
 
+def test_search_says_if_a_condition_is_also_a_tag(queue):
+    queue.push(credit.bind(1, waits=False), tags=["step:3"])
+    board = Board(DEFAULT_STORE)
+    assert ["search for tag:" in board.page("jobs", q=text) for text in ("step:3", "step:4")] == [True, False]
+    assert "1 job matches" in board.page("jobs", q="tag:step:3")
+
+
 def test_fork_is_previewed_and_a_form_sent_twice_makes_one(queue):
     board = Board(DEFAULT_STORE, "operate", "ada")
     assert "action=fork&amp;job=done-1&amp;step=Amount" in board.page("job", id="done-1")
