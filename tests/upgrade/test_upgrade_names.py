@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import json
 import os
 import re
 import shlex
@@ -19,7 +20,8 @@ from asgikit import Http
 from clikit import NodeProcess, Place
 from kit import eventually
 from old_version import FIRST, HERE, SECOND
-from public_names import BY_NAME, OLD
+from public_names import BY_NAME, OLD, public_names
+from suites import suite
 
 import callboard
 import callboard.web
@@ -46,6 +48,16 @@ def test_the_packed_version_is_the_released_one(release):
     if history is None:
         pytest.skip(f"this clone does not reach back to {release}: it is shallow")
     assert old_version.packed(release) == history
+
+
+@pytest.mark.parametrize("commit", [old_version.V1_0, old_version.V1_1])
+def test_no_public_name_of_a_later_release_is_gone_or_takes_less(commit, source_of):
+    released = json.loads(subprocess.run([sys.executable, HERE / "public_names.py"], stdout=subprocess.PIPE, check=True,
+                                         env=os.environ | {"PYTHONPATH": str(source_of(commit))}).stdout)
+    now, broken = public_names(), suite("test_released").broken
+    released.pop("$ callboard rerun STEP", None)  # it is given by its place, and only its variable was renamed
+    assert [what for name, old in released.items()
+            for what in (broken(name, old, now[name]) if name in now else [f"{name} is gone"])] == []
 
 
 def test_the_program_uses_every_name(release):
