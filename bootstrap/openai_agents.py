@@ -391,7 +391,7 @@ class _Model(agents.Model):
             try:
                 return await self._read_stream(args, kwargs | {"model_settings": replace(settings, include_usage=True)})
             except (BadRequestError, UnprocessableEntityError) as error:
-                if not any(word in str(error) for word in ("stream_options", "include_usage")):
+                if not any(word in f"{error} {error.body}" for word in ("stream_options", "include_usage")):
                     raise
             self._run.add_warning("usage_refused", "include_usage", (
                 "the provider refuses to report a stream's usage, so each request is repeated without that, and its "
