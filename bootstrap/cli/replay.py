@@ -99,10 +99,10 @@ def _replay_one(config: Config, app: tuple[str, ...], job_id: str, *, debug: boo
 
 def _row(store: JobStore, job_id: str) -> JobRecord:
     """Read a job and verify its arguments. Raises NotFound, or CodecError if they can't be read."""
-    from callboard.control.deploy_check import with_open_body  # noqa: PLC0415 - as in replay
     from callboard.core.scheduling import debounce  # noqa: PLC0415 - as in replay
     from callboard.core.storage.ids import FLOW_NAME  # noqa: PLC0415 - as in replay
     from callboard.reads.results import unknown  # noqa: PLC0415 - as in replay
+    from callboard.testing.deploy_check import with_open_body  # noqa: PLC0415 - as in replay
 
     row = debounce.find_job(store, job_id)
     if row is None:
@@ -140,13 +140,13 @@ def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException 
     from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in replay
     from callboard.backends.executors.durable.step_memory import store_of_jobs  # noqa: PLC0415 - as in replay
     from callboard.backends.executors.job_runner import Runs  # noqa: PLC0415 - as in replay
-    from callboard.control.deploy_check import as_taken  # noqa: PLC0415 - as in replay
     from callboard.core.execution.error_groups import parts_of  # noqa: PLC0415 - as in replay
     from callboard.core.execution.large_results import whole  # noqa: PLC0415 - as in replay
     from callboard.core.execution.outcome import QueueDefaults  # noqa: PLC0415 - as in replay
     from callboard.core.execution.result import decode_result  # noqa: PLC0415 - as in replay
     from callboard.core.execution.runs import EndKind  # noqa: PLC0415 - as in replay
     from callboard.core.records import JobState  # noqa: PLC0415 - as in replay
+    from callboard.testing.deploy_check import as_taken  # noqa: PLC0415 - as in replay
     from callboard.testing.engine import discard_event, execute  # noqa: PLC0415 - as in replay
 
     def progress(_token: object, fields: dict[str, Any]) -> None:

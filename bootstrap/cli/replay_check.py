@@ -10,19 +10,19 @@ from callboard.cli.foreground import as_on_a_node, load
 from callboard.cli.options import client_of
 from callboard.cli.output import count, echo, echo_json, progress
 from callboard.connections import put_between
-from callboard.control.deploy_check import FATAL, DeployCheck, jobs_to_check
 from callboard.core.durable.restarts import job_of
 from callboard.core.errors import UsageError
 from callboard.core.monitoring.job_filter import filter_of
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.text.printable import printable
 from callboard.fakes.read_only_store import Left, unwritten
+from callboard.testing.deploy_check import FATAL, DeployCheck, jobs_to_check
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from callboard.config.sources import Config
-    from callboard.control.deploy_check import Cause, CheckReport, Verdict
+    from callboard.testing.deploy_check import Cause, CheckReport, Verdict
 
 _WORDS: Final[dict[Verdict, str]] = {
     "fails": "would fail", "unrunnable": "can't run on this code", "unreadable": "can't be read",

@@ -76,7 +76,7 @@ async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: o
             if left_s <= 0:
                 raise await threads_of(store).run(partial(too_late, store, record, timeout, step))
             try:
-                await asyncio.wait_for(notified.wait(), min(POLL_S, left_s, (step and step.poll_s) or left_s))
+                await asyncio.wait_for(notified.wait(), min(POLL_S, left_s, POLL_S if step is None else step.poll_s))
             except TimeoutError:
                 continue
             finally:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,7 +15,7 @@ from callboard.core.lifecycle import LIVE
 from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.records import JobState
 from callboard.core.storage.ids import FLOW_NAME
-from callboard.reads.results import returned_by
+from callboard.reads.results import POLL_S, returned_by
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
@@ -32,7 +33,7 @@ class Query:
         self._store, self._job_id, self._name = store, job_id, value_name(name)
         self.goal = f"published {name!r}"
         self.value: Any = None
-        self.poll_s: float | None = None
+        self.poll_s = math.inf
 
     def peek(self) -> bool:
         """Read the value once. A wait also needs a subscription and the job's record, and retries in an outage."""
@@ -55,7 +56,7 @@ class Query:
         if (box := box_of(record.id, serial_key(record.gate))) != record.id:
             may_come = self._may_come_later(box, record)  # first: a reader stores its values before it ends or sleeps
             if (is_found := self._read_later(box, record)) or may_come:
-                self.poll_s = self.poll_s * _POLL_GROWTH if self.poll_s else _FIRST_POLL_S
+                self.poll_s = _FIRST_POLL_S if math.isinf(self.poll_s) else min(POLL_S, self.poll_s * _POLL_GROWTH)
                 return is_found
         if record.state is not JobState.COMPLETED:
             returned_by(self._store, record)

@@ -48,11 +48,11 @@ class AwaitedStep(Protocol):
 
     Attributes:
         goal: What the job has done then.
-        poll_s: A shorter pause before the next poll, if no notification will come.
+        poll_s: The longest pause before the next poll. It is infinite while a notification will come.
     """
 
     goal: str
-    poll_s: float | None
+    poll_s: float
     value: Any
 
     def peek(self) -> bool:
@@ -139,7 +139,7 @@ def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,
             left_s = min(deadline_s, until_s) - time.monotonic()
             if left_s <= 0:
                 raise too_late(store, record, timeout, step)
-            pause_s = min(POLL_S, left_s, (step and step.poll_s) or left_s)
+            pause_s = min(POLL_S, left_s, POLL_S if step is None else step.poll_s)
             if notified.wait(pause_s) and step is not None and step.peek():
                 return record
             notified.clear()

@@ -35,7 +35,7 @@ class StepResult:
         self.goal = f"done step {name!r}"
         self._is_watched = False
         self.value: Any = None
-        self.poll_s: float | None = None
+        self.poll_s = float("inf")
 
     def peek(self) -> bool:
         """Return False: only the job's record says where its steps are."""
