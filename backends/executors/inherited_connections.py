@@ -15,6 +15,7 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends import forks
+from callboard.backends.executors.django_db import configured_database
 from callboard.backends.executors.job_runner import in_a_line
 
 if TYPE_CHECKING:
@@ -49,8 +50,8 @@ class Inherited:
         if not any(_peer_of(number) or _is_sqlite(number) for number in numbers):
             return []
         forks.let_go()
-        if "django.db" in sys.modules:
-            sys.modules["django.db"].connections.close_all()
+        if (django_db := configured_database()) is not None:
+            django_db.connections.close_all()
         self._close_known()
         return sorted({*filter(None, map(_peer_of, numbers - self._cut)), *self._files})[:_NAMED_MAX]
 

@@ -8,6 +8,7 @@ import sys
 import threading
 from contextvars import ContextVar
 from importlib import import_module
+from types import MethodType
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.durable.run_state import cleaning_up, current_step, execution_of, starts_cleanup
@@ -48,7 +49,7 @@ def follow_threads() -> None:
             _follow_pools()  # a job may have imported them, and the next one finds this thread in its pool
             lend_job(context)
             work = _Work(context, thread.run, is_awaited=not _serves_many(thread))
-            thread.run = work  # type: ignore[method-assign]  # this instance only
+            thread.run = MethodType(lambda _: work(), thread)  # type: ignore[method-assign]  # Sentry unbinds it
         start(thread)
 
     _starts.add(start_for_job)
