@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
 
+from callboard.cli.celery_switch import export_tasks, import_tasks
 from callboard.cli.main import SubGroup
 from callboard.cli.options import EXIT_CODES, json_option
 from callboard.cli.output import count, echo, echo_json, hint
@@ -19,12 +20,18 @@ if TYPE_CHECKING:
 
     from callboard.celery.check.findings import Finding
 
+_CAVEAT: Final = (
+    "The code was read, not run: tasks that are made dynamically and installed packages were not seen. With "
+    "callboard.celery, any task whose node dies runs again. To keep Celery's behaviour and change no file, run Celery "
+    "itself on callboard: `callboard node --celery APP`. This check does not apply to that.")
 
-@click.group("celery", cls=SubGroup, epilog=EXIT_CODES)
+
+@click.group("celery", cls=SubGroup, commands=[import_tasks, export_tasks], epilog=EXIT_CODES)
 def celery() -> None:
-    """Migrate from Celery: check what a project uses.
+    """Move tasks from and to Celery's brokers; check a project.
 
     \b
+      callboard celery import --celery proj.celery --broker redis://localhost:6379/0
       callboard celery check proj
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
 
@@ -33,13 +40,14 @@ def celery() -> None:
 @click.argument("path", default=".")
 @json_option
 def check(path: str, *, as_json: bool) -> int:
-    """Read a project that uses Celery, and say what works, what differs and what does not with callboard.celery.
+    """Find what differs or is unsupported in a project that moves to callboard.celery, the copy of Celery's API.
 
     \b
       callboard celery check
       callboard celery check proj --json
 
     Its code is read, not run, and no file is changed. The exit code is 1 if something is not supported.
+    `callboard node --celery` runs Celery itself, and needs no such check.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     from callboard.celery.check.findings import with_problems  # noqa: PLC0415 - `callboard --help` needs none of it
     from callboard.celery.check.project import check_path  # noqa: PLC0415 - as above
@@ -55,8 +63,12 @@ def check(path: str, *, as_json: bool) -> int:
         for name, why in unread.items():
             hint(printable(f"{name} can't be read, and is left out: {why}"))
         files = len({one.path for one in tasks})
-        echo(f"{count(len(tasks), 'task')} in {count(files, 'file')}; {len(tasks) - len(refused)} can run as they are")
+        places = len({(one.path, one.line) for one in found if one.treatment == "refused"})
+        echo(f"Found {count(len(tasks), 'task')} in {count(files, 'file')}, and {count(places, 'place')} that "
+             "callboard.celery does not support.")
         _echo_all(found)
+        echo()
+        echo(wrapped(_CAVEAT, room(), 0))
     return int(any(one.treatment == "refused" for one in found))
 
 

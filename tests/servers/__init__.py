@@ -24,6 +24,7 @@ from servers.pgbouncerserver import Pgbouncer, PgbouncerOptions
 from servers.postgresqlserver import PostgresqlOptions, PostgresqlServer, PostgresqlStandby
 from servers.process import Broken, Server
 from servers.prometheusserver import PrometheusServer
+from servers.rabbitmqserver import RabbitmqServer
 from servers.redisgroups import Clustered, Watched
 from servers.redisserver import RedisOptions, RedisServer
 from servers.zookeeperserver import ZookeeperEnsemble, ZookeeperOptions, ZookeeperServer
@@ -61,6 +62,7 @@ __all__ = [
     "postgresql",
     "postgresql_standby",
     "prometheus",
+    "rabbitmq",
     "redis",
     "redis_cluster",
     "redis_watched",
@@ -117,6 +119,11 @@ def nginx(locations: str, **files: str) -> NginxServer:
 def prometheus(targets: Sequence[str], rules: Path) -> PrometheusServer:
     """A new Prometheus, not yet started."""
     return _made(lambda: PrometheusServer(targets, rules))
+
+
+def rabbitmq() -> RabbitmqServer:
+    """A new RabbitMQ, not yet started."""
+    return _made(RabbitmqServer)
 
 
 def consul(**options: object) -> ConsulServer:

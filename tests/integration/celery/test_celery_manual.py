@@ -14,7 +14,7 @@ from kit import ROOT
 if TYPE_CHECKING:
     from pathlib import Path
 
-PAGE = (ROOT / "docs" / "moving.md").read_text()
+PAGE = (ROOT / "docs" / "celery-copy.md").read_text()
 FILES = {
     "__init__.py": "",
     "celery.py": """
