@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError, Unavailable, in_words
 from callboard.core.execution import output
+from callboard.core.execution.usage import Usage, merged
 from callboard.core.kv.values import LIST_NAME_MAX
 
 if TYPE_CHECKING:
@@ -39,6 +40,7 @@ class _Waiting:
     earlier: int = 0
     size_bytes: int = 0
     tries: int = 0
+    usage: list[Usage] = field(default_factory=list[Usage])
 
     def trim(self) -> None:
         kept = output.newest(self.lines, self.earlier)
@@ -63,7 +65,8 @@ class OutputWriter:
         self._written_ms = 0
         self._lost, self._why, self._logged_s = 0, "", -_LOG_S
 
-    def add(self, job_id: str, attempt: int, event: str, fields: Mapping[str, object]) -> None:
+    def add(self, job_id: str, attempt: int, event: str, fields: Mapping[str, object],
+            usage: Usage | None = None) -> None:
         """Buffer a job's output from a worker process. Called on the executor's thread."""
         with self._lock:
             # Stamp it later than all written lines, so that an equal line is not mistaken for a stored one.
@@ -75,8 +78,16 @@ class OutputWriter:
                     job_id not in self._waiting and len(self._waiting) >= WAITING_MAX):
                 self._lost, self._why = self._lost + 1, "jobs print faster than their lines are written"
             else:
-                self._hold(job_id, _Waiting([line], size_bytes=line.size_bytes))
+                self._hold(job_id, _Waiting([line], size_bytes=line.size_bytes, usage=[usage] if usage else []))
             self._start()
+
+    def add_usage(self, job_id: str, usage: Usage) -> None:
+        """Buffer a run's usage, unless a whole write is waiting already: it must not crowd out printed lines."""
+        with self._lock:
+            if len(job_id) <= LIST_NAME_MAX and job_id.isprintable() and (
+                    job_id in self._waiting or len(self._waiting) < JOBS_MAX):
+                self._hold(job_id, _Waiting(usage=[usage]))
+                self._start()
 
     def close(self) -> None:
         """Flush the buffer, for up to `CLOSE_S`."""
@@ -93,6 +104,8 @@ class OutputWriter:
         one = self._waiting.setdefault(job_id, _Waiting())
         self._size_bytes -= one.size_bytes
         one.lines += more.lines
+        if more.usage != one.usage:
+            one.usage = merged([*one.usage, *more.usage])
         one.earlier, one.size_bytes = one.earlier + more.earlier, one.size_bytes + more.size_bytes
         one.tries = max(one.tries, more.tries)
         if one.size_bytes > 2 * output.KEPT_MAX_BYTES:
@@ -149,7 +162,7 @@ class OutputWriter:
 
     def _write(self, taken: Mapping[str, _Waiting]) -> None:
         try:
-            left = output.keep(self._store, {job_id: output.Printed(one.lines, one.earlier)
+            left = output.keep(self._store, {job_id: output.Printed(one.lines, one.earlier, usage=one.usage)
                                              for job_id, one in taken.items()})
         except QueueError as error:
             with self._lock:

@@ -10,6 +10,7 @@ from callboard.actors.completions import CompletionBuffer
 from callboard.actors.output_writer import OutputWriter
 from callboard.actors.start_marks import POLL_S, StartMarks
 from callboard.core.errors import QueueError
+from callboard.core.execution.usage import usage_in
 from callboard.core.messages import EndsReady, MarkDue, Marked, ProgressDue, ReadinessChanged
 from callboard.core.records import Held, Progress
 
@@ -131,8 +132,13 @@ class JobReports(Component):
             "name": job.name, "job": job.id, "queue": job.queue, "token": list(job.token)}
         job_id, attempt = fields.pop("of_job", None), fields.pop("of_attempt", None)
         self.emit(event, pid=pid, **about, **fields)
-        if isinstance(job_id, str) and isinstance(attempt, int) and self.parts.config.keeps_output:
-            self.output.add(job_id, attempt, event, fields)
+        if not isinstance(job_id, str) or not self.parts.config.keeps_output:
+            return
+        usage = usage_in([token, pid, fields.get("cpu_ms"), fields.get("peak_bytes")])
+        if isinstance(attempt, int):
+            self.output.add(job_id, attempt, event, fields, usage)
+        elif usage is not None:
+            self.output.add_usage(job_id, usage)
 
     def _output_lost(self, lines: int, why: str) -> None:
         self.emit("worker.output_lost", lines=lines, error=why)

@@ -13,6 +13,7 @@ from typing import (
 )
 
 from callboard.core.checks import from_now
+from callboard.core.definitions.custom_types import plain_number
 from callboard.core.errors import InvalidArgument, QueueError
 from callboard.core.execution.stop_signal import stop_sign
 from callboard.core.storage.ids import is_member
@@ -564,6 +565,7 @@ def progress_message(text: str) -> str:
 def _fraction(value: object) -> float | None:
     if value is None:
         return None
+    value = plain_number(value)
     if isinstance(value, bool) or not isinstance(value, (int, float)) or value != value:  # noqa: PLR0124 - NaN
         raise InvalidArgument(f"progress takes a fraction from 0.0 to 1.0, not {value!r}")
     return float(min(max(value, 0.0), 1.0))

@@ -137,7 +137,7 @@ class ChildBase:
         self.channel = Channel(sock)
         self.output = output
         self.runs = Runs(self.channel.log_event, output.progress, self.memory.extend, reports_state=True,
-                         executor=settings.kind)
+                         executor=settings.kind, memory=memory)
         self.account = Account(self.channel, memory)
         self.waiting: deque[Queued] = deque()
         self.reader = FrameReader()
@@ -150,6 +150,7 @@ class ChildBase:
 
     def _after_fork(self) -> None:
         self.forked = True
+        self.runs.memory = None
         self.channel.closed = True
         self.output.disconnect()
 
@@ -288,6 +289,8 @@ class ChildBase:
             self.retire_if_needed(run)
         if run.made is not None and self.output.finish(run.made.token):
             run.has_logged = True
+        if ending is not None and ending.error is not None and ending.snooze_s is None:
+            self.channel.log_event("job.usage", run.token, {"of_job": run.context.job_id})  # for its pid
         return run.ending() if ending is None else with_timeout_message(ending, run.batch.timeout_s)
 
     def retire_if_needed(self, run: Run) -> None:

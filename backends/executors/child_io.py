@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import faulthandler
 import io
 import os
 import sys
@@ -16,6 +17,7 @@ from callboard.backends.executors.wire import FromChild, frame
 from callboard.backends.system import LINUX
 from callboard.core.execution.output_limit import OutputLimit
 from callboard.core.job import end_job, job_here, log_fields
+from callboard.core.text.terminal import Redraws, plain_line
 
 if TYPE_CHECKING:
     import socket
@@ -93,12 +95,13 @@ class Channel:
 class _Lines:
     """One job's output state: its partial lines, and the lines and progress reports sent in this second."""
 
-    __slots__ = ("limit", "newest", "partial", "reports", "whose", "window_s")
+    __slots__ = ("limit", "newest", "partial", "redraws", "reports", "whose", "window_s")
 
     def __init__(self, lines_per_s: int) -> None:
         self.limit = OutputLimit[dict[str, Any]](lines_per_s)
         self.partial: dict[str, bytes] = {}
         self.whose: dict[str, Any] = {}  # a job's outcome may overtake its lines, and then its token is unknown
+        self.redraws = Redraws()
         self.window_s = 0
         self.reports = 0
         self.newest: dict[str, Any] | None = None  # the latest progress, held back until the next second
@@ -128,6 +131,7 @@ class Output:
             text = io.TextIOWrapper(stream, encoding="utf-8", errors="backslashreplace", newline="\n",
                                     write_through=True)
             setattr(sys, name, text)
+        faulthandler.enable(2)  # before the app, so that a library's own handlers, such as a JVM's, come first
 
     def connect(self, channel: Channel, lines_per_s: int, line_max: int) -> None:
         """Send lines to this channel from now on."""
@@ -149,7 +153,7 @@ class Output:
         lines = self._of(token)
         if context is not None and not lines.whose:
             lines.whose = {"of_job": context.job_id, "of_attempt": context.attempt}
-        *whole, rest = (lines.partial.pop(stream, b"") + data).split(b"\n")
+        *whole, rest = lines.redraws.split(lines.partial.pop(stream, b"") + data, time.monotonic())
         while len(rest) > self._line_max:
             whole.append(rest[: self._line_max])
             rest = rest[self._line_max :]
@@ -225,7 +229,7 @@ class Output:
 
     def _emit(self, token: Token | None, lines: _Lines, stream: str, line: bytes) -> None:
         for start in range(0, max(len(line), 1), self._line_max):
-            text = line[start : start + self._line_max].decode("utf-8", "backslashreplace")
+            text = plain_line(line[start : start + self._line_max])
             fields = {**log_fields(), **lines.whose, "stream": stream, "line": text}
             with self._reporting:
                 self._count(token, lines)

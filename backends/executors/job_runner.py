@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import functools
 import os
+import subprocess
 import traceback
+from contextlib import suppress
 from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -20,6 +22,7 @@ from callboard.backends.executors.durable.job_steps import (
 from callboard.backends.executors.durable.run_state import Execution
 from callboard.backends.executors.durable.step_memory import store_of_jobs
 from callboard.backends.executors.leftovers import left_running
+from callboard.backends.executors.statements import replaces_interruption
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import Body, plain_arguments, read_body
 from callboard.core.checks import from_now
@@ -46,11 +49,13 @@ from callboard.core.job import FailedJobError
 from callboard.core.records import ErrorRecord, Step, TakenJob, Token
 from callboard.core.registry import registry
 from callboard.core.storage.ids import id_after, is_fresh, is_member
+from callboard.core.text.terminal import last_drawn, plain_line
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
     from callboard.backends.executors.durable.job_steps import JobSteps
+    from callboard.backends.executors.shared_memory import SharedState
     from callboard.core.definitions.definition import JobDefinition
     from callboard.core.records.jobs import StateSave
     from callboard.core.workflows.inputs import Input
@@ -67,6 +72,8 @@ _MESSAGE_MAX: Final = 1_000
 """The maximum characters of a job's error message when an explanation is appended."""
 _REFUSE_AGAIN_S: Final = 5.0
 """The pause before the next run of a job whose refusal the store has not taken."""
+_STDERR_MAX: Final = 1_200
+"""The characters that an error keeps of a program's captured stderr."""
 _OUT_OF_MEMORY: Final = ErrorRecord("MemoryError", "the job reached its worker process's memory limit")
 
 
@@ -112,6 +119,8 @@ class Run(Execution):
     unreadable: InvalidArgument | None = None
     within_hooks = False
     _is_cancelled = False
+    _why_lost = ""
+    _slot: int | None = None
     _returned: tuple[object] | None = None
 
     @property
@@ -211,6 +220,18 @@ class Run(Execution):
         if pids or tasks:
             steps_of_run(self.context).add_warning("left_running", self.definition.name,
                                                    left_running("the job", pids, len(tasks)))
+
+    def before_program(self) -> None:
+        """See `Execution`."""
+        self.batch.runs.before_program(self.context)
+
+    def record_steps(self, names: str) -> None:
+        """See `Execution`."""
+        if (memory := self.batch.runs.memory) is not None:
+            if self._slot is None:
+                self._slot = memory.slot_of(self.index)
+            if self._slot is not None:
+                memory.keep_steps(self._slot, self.index, names)
 
     def extend(self, extra_s: float) -> bool:
         """Move a default time limit. Return False if the job has named its own."""
@@ -377,22 +398,32 @@ class Run(Execution):
             raise
         except Exception as error:  # noqa: BLE001 - encoding a subclass of dict or list runs user code
             self._not_kept(error)
-            return None
+            return self.result
         if len(data) > RESULT_MAX_BYTES:
             return data
         self.result = data
         return None
 
     def keep_large(self, data: bytes) -> None:
-        """Write a large result to the store, and record the reference to it."""
+        """Write a large result to the store, and record the reference to it. Of a lost one, store a warning."""
         if self.batch.runs.process != os.getpid():
             return  # a fork of the job has returned, and would overwrite the job's own result
         try:
-            self.result = result_aside(self.context, data)
+            if not self._why_lost:
+                self.result = result_aside(self.context, data)
         except TimeLimitExceeded:
             raise
         except Exception as error:  # noqa: BLE001 - the work is done: whatever this is, it must not be done again
             self._not_kept(error)
+        if self._why_lost:
+            with suppress(Exception):  # the work is done, and the result has the reason too
+                self._warn_of_lost_result()
+
+    def _warn_of_lost_result(self) -> None:
+        steps = steps_of_run(self.context)
+        steps.add_warning("result_lost", self.definition.name, "the job completed, but its result was not kept "
+                          f"(if nobody reads it, set result_ttl=0): {self._why_lost}")
+        steps.memory.write()
 
     def _not_kept(self, error: Exception) -> None:
         """Handle a result that can't be stored.
@@ -406,7 +437,7 @@ class Run(Execution):
         if is_member(self.job.id):
             raise PermanentError("its work was done, but its result can't be stored for its workflow, and a retry "
                                  f"does the work again: {in_a_line(error)}", cause=error) from error
-        self.result = lost_result(error)
+        self.result, self._why_lost = lost_result(error), in_a_line(error)
         self.log_event("job.result_lost", {"error": in_a_line(error)})
 
     def ending(self) -> Ending | bytes | None:
@@ -491,13 +522,15 @@ class Runs:
         *,
         reports_state: bool = False,
         executor: str = "",
+        memory: SharedState | None = None,
     ) -> None:
         """Store the callbacks that send events, progress and a longer time limit from within user code.
 
         With `reports_state`, the caller has `Ending.state` stored with the outcome.
         """
         self.reports_state = reports_state
-        self.executor = executor
+        self.executor, self.memory = executor, memory
+        self.before_program: Callable[[JobContext], None] = lambda _: None
         self.extend = extend
         self.log_event = log_event
         self.progress = progress
@@ -535,6 +568,8 @@ class Runs:
         if is_final or isinstance(error, permanent):
             return Ending(EndKind.RAISED, record, permanent=True)
         retry_after_s = self._retry_after(run, error)
+        if isinstance(run.stopped, TimeLimitExceeded) and replaces_interruption(error):
+            record, error = record._replace(message=f"{run.stopped} ({in_a_line(error)})"), run.stopped
         if isinstance(error, TimeLimitExceeded):
             return Ending(EndKind.TIMED_OUT, record._replace(kind="Timeout"), retry_after_s=retry_after_s)
         return Ending(EndKind.RAISED, record, retry_after_s=retry_after_s)
@@ -628,9 +663,29 @@ def describe(error: BaseException) -> ErrorRecord:
     try:
         if isinstance(error, MemoryError):
             traceback.clear_frames(error.__traceback__)  # the frames usually hold what filled the memory
-        return error_record(type(error).__name__, _message(error), _traceback(error))
+        message, trace = _message(error), _traceback(error)
+        if lines := _captured_stderr(error):
+            message = f"{message[:_MESSAGE_MAX]} Its stderr ends: {lines[-1]}"
+            trace += "\n".join(["The end of the program's stderr:", *lines, ""])
+        elif type(error).__name__ == "BdbQuit":
+            message = "breakpoint() needs a terminal, and a node's jobs have none: debug with `callboard run --pdb`"
+        return error_record(type(error).__name__, message, trace)
     except MemoryError:
         return _OUT_OF_MEMORY
+
+
+def _captured_stderr(error: BaseException | None) -> list[str]:
+    """Return the last lines of a failed program behind an error. Python's own message leaves them out."""
+    for _ in range(_CHAIN_MAX):
+        if error is None or isinstance(error, subprocess.SubprocessError):
+            break
+        error = error.__cause__
+    stderr: object = getattr(error, "stderr", None)
+    if not isinstance(stderr, str | bytes):
+        return []
+    end = stderr[-_STDERR_MAX:]
+    data = end.encode(errors="replace") if isinstance(end, str) else end
+    return [plain_line(last_drawn(line)) for line in data.split(b"\n") if line.strip()]
 
 
 def in_a_line(error: BaseException) -> str:

@@ -166,6 +166,8 @@ def _starting(start: Callable[..., None]) -> Callable[..., None]:
     @functools.wraps(start)
     def start_for_job(self: Any, *args: Any, **kwargs: Any) -> None:
         _follow_async_subprocesses()
+        if (context := job_here()) is not None:
+            execution_of(context).before_program()
         start(self, *args, **kwargs)
         all_started.add(self)
         for programs in _programs_here():

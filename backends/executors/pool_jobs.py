@@ -14,6 +14,7 @@ from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.error_record import RECORD_MAX_BYTES, error_record
 from callboard.core.errors import CodecError
 from callboard.core.execution.child_death import fates, may_be_a_stop
+from callboard.core.execution.crash_report import crash_traceback
 from callboard.core.execution.placement import UNKNOWN, place
 from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.result import RESULT_MAX_BYTES
@@ -36,6 +37,8 @@ OUTGROWN: Final = "it took more memory than"
 """The start of the kill reason for a child over its memory limit."""
 _CRASH_CODES: Final = 0xC000_0000
 """The first of Windows's crash codes, which people look up in hexadecimal."""
+_CRASHES: Final = ("SIGSEGV", "SIGABRT", "SIGBUS", "SIGFPE", "SIGILL")
+_OWN_FRAMES: Final = (__file__.rpartition("backends")[0], "<frozen runpy>", "<string>")
 _INTERRUPTED: Final = error_record("Interrupted", "the node stopped before the job was done")
 
 
@@ -238,29 +241,20 @@ class PoolJobs:
         waiting = ranges_of(entries[index].job for index in verdict.waiting) + link.work.take_kept()
         cancelled = [entries[index].token for index in verdict.waiting if index in link.work.cancelled]
         how = f"was killed: {link.killed_for}" if link.killed_for.startswith(OUTGROWN) else how_it_ended(status)
+        has_crashed = how.endswith(_CRASHES) or (status or 0) >= _CRASH_CODES
+        stack = crash_traceback(link.outputs[-1].crash_report, _OWN_FRAMES) if has_crashed and link.outputs else ""
         for index, kind in verdict.ended:
             link.work.ended += 1
             duration_s = max(now_s - starts.get(index, now_s), 0.0)
-            self._died_under(entries[index], kind, how, duration_s, doubted=maybe_stop)
+            error = _death_error(kind, how, entries[index].piece.timeout_s, link.memory.steps_of(index), stack)
+            end = RunEnd(entries[index].token, kind, error, duration_s=duration_s)
+            if maybe_stop and kind is EndKind.CHILD_DIED:
+                self.doubted[end.token] = end
+            else:
+                self.others.append(end)
         self.accept_again(waiting, cancelled)
         for entry in entries.values():
             link.work.forget(entry)
-
-    def _died_under(self, entry: Span, kind: EndKind, how: str, duration_s: float, *, doubted: bool) -> None:
-        limit_s = entry.piece.timeout_s
-        error = {
-            EndKind.TIMED_OUT: error_record(
-                "Timeout", f"the job ran longer than its timeout of {limit_s:g} s and its process was killed"),
-            EndKind.CHILD_DIED: error_record("ChildDied", f"the job's process {how}"),
-            EndKind.NEIGHBOUR_DIED: error_record("ChildDied", f"the process that it shared with other jobs {how}"),
-            EndKind.DISPLACED: error_record("ChildDied", "its process was killed to stop another job"),
-            EndKind.INTERRUPTED: _INTERRUPTED,
-        }.get(kind)
-        end = RunEnd(entry.token, kind, error, duration_s=duration_s)
-        if doubted and kind is EndKind.CHILD_DIED:
-            self.doubted[end.token] = end
-        else:
-            self.others.append(end)
 
     def settle(self, tokens: Iterable[Token]) -> None:
         """Charge these deaths to their jobs, now that the node is known not to be stopping."""
@@ -318,6 +312,18 @@ class PoolJobs:
         for assigned in ranges:
             self.others += [RunEnd(job.token, EndKind.RAISED, _no_frame(job), permanent=True)
                             for job in assigned.each()]
+
+
+def _death_error(kind: EndKind, how: str, limit_s: float, steps: str, stack: str) -> ErrorRecord | None:
+    where = f", in step {steps}" if steps else ""
+    return {
+        EndKind.TIMED_OUT: error_record(
+            "Timeout", f"the job ran longer than its timeout of {limit_s:g} s and its process was killed{where}"),
+        EndKind.CHILD_DIED: error_record("ChildDied", f"the job's process {how}{where}", stack),
+        EndKind.NEIGHBOUR_DIED: error_record("ChildDied", f"the process that it shared with other jobs {how}", stack),
+        EndKind.DISPLACED: error_record("ChildDied", "its process was killed to stop another job"),
+        EndKind.INTERRUPTED: _INTERRUPTED,
+    }.get(kind)
 
 
 def _no_frame(job: TakenJob) -> ErrorRecord:

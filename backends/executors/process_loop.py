@@ -10,16 +10,18 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.child_base import ChildBase
 from callboard.backends.executors.process_state import surroundings
+from callboard.backends.executors.program_output import MarkerWriter
 from callboard.backends.executors.shared_memory import FIRST_SLOT, OVERRUN
 from callboard.backends.executors.slot import Slot
 from callboard.backends.executors.statements import interrupt_statements
+from callboard.backends.executors.usage import OwnUsage
 from callboard.backends.executors.wire import ToChild
-from callboard.backends.system import SOFT_SIGNAL
+from callboard.backends.system import SOFT_SIGNAL, boot_ns
 
 if TYPE_CHECKING:
     from types import FrameType
 
-    from callboard.backends.executors.job_runner import Run
+    from callboard.backends.executors.job_runner import Ending, Run
 
 _OVERRUN: Final = FIRST_SLOT + OVERRUN
 _SENT_S: Final = 1.0
@@ -39,6 +41,9 @@ class ProcessChild(ChildBase):
     def serve(self) -> None:
         """Run jobs until the node says END, or one has left this process without its output."""
         slot = self._slot = Slot(self, 0, self.aio, self._tidy)
+        usage = slot.usage = OwnUsage(self.memory, self.channel)
+        self._markers = MarkerWriter(self.memory)
+        self.runs.before_program = self._markers.begin
         self.output.only_run = lambda: slot.run
         self.channel.nudge = self._post
         signal.signal(SOFT_SIGNAL, self._on_signal)
@@ -53,7 +58,13 @@ class ProcessChild(ChildBase):
                     return
                 if kind == ToChild.RUN:
                     self.take(*rest)
+            usage.restart(boot_ns())
             slot.work()
+
+    def finish(self, run: Run, ending: Ending | None) -> Ending | bytes | None:
+        """See `ChildBase`."""
+        self._markers.end()
+        return super().finish(run, ending)
 
     def _tidy(self, run: Run) -> None:
         """Undo a job's changes to the process before reporting its outcome, so that it is blamed for lasting ones."""

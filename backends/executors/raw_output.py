@@ -7,9 +7,12 @@ import threading
 import time
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.executors.program_output import owner_in
 from callboard.backends.system import never_block
 from callboard.backends.system.common import chunks
+from callboard.core.execution.crash_report import REPORT_MAX_BYTES, REPORT_STARTS
 from callboard.core.execution.output_limit import OutputLimit
+from callboard.core.text.terminal import Redraws, plain_line
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -22,12 +25,19 @@ _READS_MAX: Final = 16
 """The maximum reads per turn, 1 MiB in total."""
 _REST_S: Final = 0.010
 """The pause after a pipe floods, which limits the node's time on it to a few per cent."""
+_MARKER_MAX_BYTES: Final = 1_024
 _LAST_S: Final = 0.5
 """The longest wait for a dead child's remaining output."""
 
 
 class RawOutput:
-    """A rate-limited line reader for one pipe. Of excess lines, the last are kept and the rest counted."""
+    """A rate-limited line reader for one pipe. Of excess lines, the last are kept and the rest counted.
+
+    Attributes:
+        marker: The start of the lines that change `owner`.
+        owner: The job of the lines that are being delivered.
+        crash_report: The output since the start of faulthandler's last report.
+    """
 
     def __init__(
         self, fd: int, io_loop: IoLoop, clock: Clock, lines_per_s: int, line_max: int,
@@ -42,7 +52,9 @@ class RawOutput:
         self._awaits_second = False
         self._line_max = line_max
         self._tell = tell
-        self._rest = b""
+        self._rest = self.marker = self.crash_report = b""
+        self.owner = owner_in(b"")
+        self._redraws = Redraws()
         self._timer: Timer | None = None
         self._prepare()
 
@@ -86,9 +98,29 @@ class RawOutput:
         self._fd = -1
 
     def _take(self, data: bytes) -> None:
-        lines = (self._rest + data).split(b"\n")
-        self._rest = lines.pop() if len(lines[-1]) <= self._line_max else b""
+        self._keep_crash_report(data)
+        data = self._rest + data
+        while self.marker and (at := data.find(self.marker)) >= 0 and (end := data.find(b"\n", at)) >= 0:
+            self._split(data[:at])
+            self._finish()
+            self.owner, data = owner_in(data[at + len(self.marker) : end]), data[end + 1 :]
+        self._split(data)
+
+    def _split(self, data: bytes) -> None:
+        lines = self._redraws.split(data, self._clock.boot_s())
+        self._rest = lines.pop()
+        if len(self._rest) > self._line_max:
+            start = self._rest.rfind(b"\0", -_MARKER_MAX_BYTES)  # a read may end within a marker
+            start = start if start > 0 else len(self._rest)
+            lines.append(self._rest[:start])
+            self._rest = self._rest[start:]
         self._pass(lines)
+
+    def _keep_crash_report(self, data: bytes) -> None:
+        if (start := max(map(data.rfind, REPORT_STARTS))) >= 0:
+            self.crash_report = data[start:]
+        elif 0 < len(self.crash_report) < REPORT_MAX_BYTES:
+            self.crash_report += data
 
     def _pass(self, lines: Sequence[bytes]) -> None:
         with self._lock:
@@ -108,7 +140,7 @@ class RawOutput:
 
     def _finish(self) -> None:
         if self._rest:
-            self._take(b"\n")
+            self._split(self._rest + b"\n")
         with self._lock:
             self._tell_lines(*self._limit.flush())
 
@@ -116,7 +148,7 @@ class RawOutput:
         if dropped:
             self._tell([], dropped)
         if lines:
-            self._tell([line[: self._line_max].decode("utf-8", "backslashreplace") for line in lines], 0)
+            self._tell([plain_line(line[: self._line_max]) for line in lines], 0)
 
 
 class ThreadedOutput(RawOutput):

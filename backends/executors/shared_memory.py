@@ -1,7 +1,8 @@
 """The memory that a node shares with one child: its lease, its slots, and one state byte for each job it holds.
 
 The layout is fixed: 64-bit words, a ring of bytes, and a cell for a small result at each place of the ring. Each word
-has one writer, is aligned and written whole. Cells take memory only once jobs return something.
+has one writer, is aligned and written whole. Cells take memory only once jobs return something. At the end, each slot
+has a cell for the names of its running steps.
 
 | word | written by | says |
 |---|---|---|
@@ -11,6 +12,8 @@ has one writer, is aligned and written whole. Cells take memory only once jobs r
 | 3 | child | 1: it has read that it is given up |
 | 4 | child | index of the job that blocks the event loop of all; 0: none was found |
 | 5 | node | 1: it will look at the state bytes by itself; 2: and at the cells |
+| 6 | node | the random number in the markers of its programs' output |
+| 7 | child | its CPU time before the running job, in ms |
 | 8 + 6 s | child | slot s: when its job started, in ns |
 | 9 + 6 s | child | slot s: index of its job, or of the last one if that has completed; 0: none |
 | 10 + 6 s | node | slot s: index of the job that has overrun |
@@ -22,6 +25,7 @@ has one writer, is aligned and written whole. Cells take memory only once jobs r
 from __future__ import annotations
 
 import math
+import operator
 import os
 import struct
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -41,6 +45,8 @@ REVOKED: Final = 1
 RECEIVED: Final = 3
 BLOCKER: Final = 4
 CHECK: Final = 5
+MARKER: Final = 6
+CPU_BEFORE: Final = 7
 FIRST_SLOT: Final = 8
 SLOT_WORDS: Final = 6
 START: Final = 0
@@ -56,7 +62,9 @@ CELL_MAX_BYTES: Final = 43
 _CELL: Final = struct.Struct(f"<f{CELL_MAX_BYTES + 1}p")  # seconds that the job took, and its result
 _WORDS: Final = FIRST_SLOT + SLOT_WORDS * SLOTS_MAX
 _CELLS_AT: Final = _WORDS * 8 + RING
-MEMORY_BYTES: Final = _CELLS_AT + RING * _CELL.size
+_STEPS: Final = struct.Struct("<q248p")  # the index of a job, and its steps
+_STEPS_AT: Final = _CELLS_AT + RING * _CELL.size
+MEMORY_BYTES: Final = _STEPS_AT + SLOTS_MAX * _STEPS.size
 
 
 class SharedState:
@@ -91,10 +99,27 @@ class SharedState:
 
     def extend(self, index: int, extra_s: float) -> None:
         """Give a running job this much time beyond its time limit."""
-        for at in range(FIRST_SLOT, _WORDS, SLOT_WORDS):
-            if self.words[at + INDEX] == index:
-                self.words[at + EXTRA], self.words[at + EXTENDED] = math.ceil(extra_s * 1000), index
-                return
+        if (slot := self.slot_of(index)) is not None:
+            at = FIRST_SLOT + SLOT_WORDS * slot
+            self.words[at + EXTRA], self.words[at + EXTENDED] = math.ceil(extra_s * 1000), index
+
+    def slot_of(self, index: int) -> int | None:
+        """Return the number of the slot that runs a job."""
+        try:
+            return operator.indexOf(self.words[FIRST_SLOT + INDEX :: SLOT_WORDS], index)
+        except ValueError:
+            return None
+
+    def keep_steps(self, slot: int, index: int, names: str) -> None:
+        """Write the names of a job's running steps."""
+        _STEPS.pack_into(self._map, _STEPS_AT + slot * _STEPS.size, index, names.encode())
+
+    def steps_of(self, index: int) -> str:
+        """Return what `keep_steps` wrote last for a running job."""
+        if (slot := self.slot_of(index)) is None:
+            return ""
+        owner, names = _STEPS.unpack_from(self._map, _STEPS_AT + slot * _STEPS.size)
+        return str(names, errors="replace") if owner == index else ""
 
     def extensions_s(self, slots: int) -> dict[int, float]:
         """Return what `extend` has given to jobs in the first `slots` slots, by their indices."""

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from callboard.backends.executors.aio import AsyncRunner
     from callboard.backends.executors.child_base import ChildBase
     from callboard.backends.executors.job_runner import Batch, Run
+    from callboard.backends.executors.usage import OwnUsage
 
 
 class Slot:
@@ -33,6 +34,7 @@ class Slot:
         run: The running job.
         target: The interrupt target, armed while user code runs.
         pauses: True while the slot must not start another job.
+        usage: Measures its runs, if it has the process to itself.
     """
 
     def __init__(self, child: ChildBase, number: int, aio: AsyncRunner, tidy: Callable[[Run], None]) -> None:
@@ -43,6 +45,7 @@ class Slot:
         self.target = Target()
         self.run: Run | None = None
         self.pauses = False
+        self.usage: OwnUsage | None = None
         self._child = child
         self._tidy = tidy
 
@@ -82,6 +85,8 @@ class Slot:
             batch.spent_ns.append(spent_ns)
             if due(batch.spent_ns, end_ns):
                 child.account.report()
+                if self.usage is not None:  # a report is due after each long run
+                    self.usage.ended(batch, index, now_ns, end_ns)
                 end_ns = boot_ns()
             now_ns = end_ns
         return took is None

@@ -15,7 +15,7 @@ from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.system import WINDOWS
-from callboard.core.errors import TimeLimitExceeded
+from callboard.core.errors import QueueError, TimeLimitExceeded
 from callboard.core.job import run_for_job
 
 if TYPE_CHECKING:
@@ -104,6 +104,12 @@ def _cancel_all(token: Token, waits: _Waits, leftovers: Leftovers, sent: Callabl
 def is_database_error(error: BaseException) -> bool:
     """Return True for an error that may only say that a statement was interrupted."""
     return any(base.__module__.partition(".")[0] in _DATABASES for base in type(error).__mro__)
+
+
+def replaces_interruption(error: BaseException) -> bool:
+    """Return True if interrupted code has raised this without handling the interruption, as DuckDB does."""
+    return (isinstance(error, Exception) and not isinstance(error, QueueError | TimeLimitExceeded)
+            and error.__context__ is None and error.__cause__ is None)
 
 
 def limit_behind(error: BaseException) -> BaseException:

@@ -35,12 +35,25 @@ class Watchdog:
         self._children = children
 
     def tick(self) -> None:
-        """Poll the busy children that have no poll scheduled."""
+        """Measure long runs, and poll the busy children that have no poll scheduled."""
+        self._measure()
         with self._context.lock:
             busy = (link for link in self._children.links if link.work.held)
             links = [link for link in busy if not link.polls.poll_soon and link.polls.limit is None]
         if links:
             self.poll(links)
+
+    def _measure(self) -> None:
+        context = self._context
+        now_s, is_shared = context.host.clock.boot_s(), context.host.kind != "process"
+        with context.lock:
+            due = [(link, link.work.runs()) for link in self._children.links
+                   if link.work.held and link.usage.due_s <= now_s]
+        events = [event for link, runs in due for event in link.usage.read(link.pid, runs, now_s, is_shared=is_shared)]
+        for event in events:
+            context.queue_event(event)
+        if events:
+            context.deliver()
 
     def poll(self, links: Sequence[ChildLink]) -> None:
         """Poll children: collect their outcomes, and handle jobs that run too long."""

@@ -62,6 +62,8 @@ WAIT_MAX_S: Final[float | None] = 0.25 if WINDOWS else None
 """The longest wait of the main thread on a lock, event or queue. Windows delivers no Ctrl-C during such a wait."""
 process_space: Final = _own.process_space
 process_start: Final = _own.process_start
+process_usage: Final = _own.process_usage
+reset_peak_memory: Final = _own.reset_peak_memory
 used_bytes: Final = _own.used_bytes
 block_allocations: Final = _own.block_allocations
 limit_malloc_arenas: Final = _own.limit_malloc_arenas

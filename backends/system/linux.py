@@ -91,6 +91,22 @@ def process_start(pid: int) -> int | None:
         return None
 
 
+def process_usage(pid: int) -> tuple[int | None, int | None]:
+    """Return a process's CPU time in ms, with that of its ended children, and its peak memory in bytes, if known."""
+    try:
+        ticks = sum(map(int, _read(f"{pid}/stat").rpartition(b")")[2].split()[11:15]))
+        peak_kib = int(_read(f"{pid}/status").partition(b"VmHWM:")[2].split()[0])
+    except (OSError, ValueError, IndexError):  # it has just ended
+        return None, None
+    return ticks * 1000 // os.sysconf("SC_CLK_TCK"), peak_kib << 10
+
+
+def reset_peak_memory() -> None:
+    """Count this process's peak memory from now on. Where a sandbox refuses that, the peak is that of its life."""
+    with suppress(OSError), open("/proc/self/clear_refs", "wb", 0) as file:  # noqa: PTH123 - pathlib is slow to import
+        file.write(b"5")
+
+
 def used_bytes(pid: int) -> int:
     """Return a process's resident memory without mapped files, or 0 if it has just died."""
     try:

@@ -68,6 +68,16 @@ def process_start(pid: int) -> int | None:
     return GONE if usage.ended else int(usage.started)
 
 
+def process_usage(pid: int) -> tuple[int | None, int | None]:
+    """Return no CPU time and no peak memory: only Linux can count a peak for each run."""
+    del pid
+    return None, None
+
+
+def reset_peak_memory() -> None:
+    """Do nothing: see `process_usage`."""
+
+
 def used_bytes(pid: int) -> int:
     """Return a process's memory, including compressed pages, or 0 if it has just died."""
     usage = _usage(pid)

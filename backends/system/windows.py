@@ -121,6 +121,16 @@ def process_start(pid: int) -> int | None:
         return times[0].value if KERNEL.GetProcessTimes(process, *map(ctypes.byref, times)) else None
 
 
+def process_usage(pid: int) -> tuple[int | None, int | None]:
+    """Return no CPU time and no peak memory: only Linux can count a peak for each run."""
+    del pid
+    return None, None
+
+
+def reset_peak_memory() -> None:
+    """Do nothing: see `process_usage`."""
+
+
 def used_bytes(pid: int) -> int:
     """Return a process's resident memory, including shared pages, or 0 if it has just died."""
     counters = _Counters(size=ctypes.sizeof(_Counters))

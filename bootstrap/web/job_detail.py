@@ -97,12 +97,16 @@ def output_of(context: PageContext, job_id: str) -> dict[str, Any]:
                 for at_ms, event in events if event["event"] == "order.given"]
     if not context.person.sees:
         return {"commands": commands, "printed": [], "not_printed": ""}
-    kept = context.reads.get(("printed", job_id), lambda: output.read(context.client.store, job_id))
+    kept = _printed(context, job_id)
     lines = kept.lines or [  # fallback for nodes that do not store output
         line for at_ms, event in events if (line := output.line_of(at_ms, 1, event["event"], event)) is not None]
     missing = f"{kept.earlier:,} earlier line{'s are' if kept.earlier > 1 else ' is'} not kept." if kept.earlier else ""
     return {"commands": commands, "printed": _lines(context, lines),
             "not_printed": f"Stored output can't be read: {kept.unreadable}." if kept.unreadable else missing}
+
+
+def _printed(context: PageContext, job_id: str) -> output.Printed:
+    return context.reads.get(("printed", job_id), lambda: output.read(context.client.store, job_id))
 
 
 def _lines(context: PageContext, lines: Sequence[output.Line]) -> list[JobOutput]:
@@ -177,7 +181,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "ticks": [context.times.at(scale.start_ms + step_ms * at, form) for at in range(ticks)],
         "marks": marks(context, scale.start_ms, scale.end_ms),
         "pinned": context.times.at(scale.end_ms, form), "runs": _runs(context, record, scale), "error": error,
-        "frames": fold_frames(error.traceback), "facts": _facts(context, record),
+        "frames": fold_frames(error.traceback), "facts": [*_facts(context, record), *_usage(context, record)],
         "waterfall": waterfall(context, record, run), "left_out": history.left_out,
         "job_warnings": [one.message if context.person.sees else f"{one.code}: {HIDDEN}" for one in history.warnings],
         "arguments": _arguments(context, record), **output_of(context, job_id), **_editing(context, found),
@@ -329,6 +333,13 @@ def _to_come(context: PageContext, record: JobRecord, number: int, before_ms: in
     if record.state is not JobState.DELAYED or is_unroutable(record.line) or record.due_ms <= scale.end_ms:
         return Run(f"{number}", "waits", "", past, "", charts.lane([]))
     return Run(f"{number}", f"due at {context.times.at(record.due_ms, '%H:%M:%S')}", "", past, "", guess)
+
+
+def _usage(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:
+    """Return the process of each run for which it is known, numbered as in `_runs`."""
+    known = {one.token: one for one in _printed(context, record.id).usage}
+    tokens = dict.fromkeys([*(run.token for run in record.history if run.assigned_ms), record.token])
+    return [(f"Run {number}", known[token].describe()) for number, token in enumerate(tokens, 1) if token in known]
 
 
 def _facts(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:

@@ -10,6 +10,7 @@ from collections import abc
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.core.definitions.custom_types import converters, plain_number
 from callboard.core.errors import InvalidArgument, Unserialisable
 from callboard.core.text.printable import quoted
 
@@ -135,7 +136,8 @@ def check_plain(job: str, arguments: Mapping[str, Any], checked: Mapping[str, tu
     """Check the arguments of plainly typed parameters. Raises InvalidArgument."""
     for name, allowed in checked.items():
         if name in arguments and not isinstance(arguments[name], allowed):
-            value = arguments[name]
+            if isinstance(value := plain_number(arguments[name]), allowed):
+                continue
             wanted = " or ".join(dict.fromkeys(label for label, one in PLAIN.items() if set(one) <= set(allowed)))
             known = tuple(one for kinds in KNOWN.values() for one in kinds)
             kind = InvalidArgument if isinstance(value, known) else Unserialisable  # as for all non-plain data
@@ -175,6 +177,8 @@ def is_non_plain(annotation: Any) -> bool:
 
 def label(member: Any) -> str:
     """Return the name of a type as a job's body stores it."""
+    if typing.get_origin(member) in converters:  # the text of its parameters changes with its library's version
+        member = typing.get_origin(member)
     return member.__qualname__ if isinstance(member, type) and not typing.get_args(member) else str(member)
 
 

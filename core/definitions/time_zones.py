@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgpack
 
 from callboard.core.codec import SMALL
+from callboard.core.definitions.custom_types import plain_number
 from callboard.core.errors import CodecError
 from callboard.core.text.printable import quoted
 
@@ -48,6 +49,8 @@ class ZonedPacker:
                 return msgpack.Timestamp(since // _SECOND, since.microseconds * 1000)
             if self._naive:
                 return value.isoformat()
+        if (number := plain_number(value)) is not value:
+            return number
         if isinstance(value, int):
             raise OverflowError("an integer is out of range, which is 64 bits")
         raise TypeError(f"can not serialize {type(value).__name__!r} object")

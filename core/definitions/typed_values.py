@@ -6,6 +6,7 @@ This module is imported on first use, because msgspec costs a process 13 ms and 
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from datetime import date, datetime, time, timedelta
 from enum import Enum
@@ -15,8 +16,9 @@ import msgspec
 
 from callboard.core.codec import decode
 from callboard.core.definitions.annotations import AS_ANNOTATED, is_non_plain, label, members
+from callboard.core.definitions.custom_types import converter_for, converters, plain_number
 from callboard.core.definitions.time_zones import ZonedPacker, with_zones
-from callboard.core.errors import TimeLimitExceeded
+from callboard.core.errors import CodecError, TimeLimitExceeded
 from callboard.core.text.printable import quoted
 from callboard.core.text.typed import duration_s
 
@@ -96,9 +98,10 @@ def as_itself(value: Any) -> bool:
 
 def _same(one: Any, other: Any) -> bool:
     """Compare two values structurally, since some types lack `__eq__` and NaN never equals NaN."""
+    other = plain_number(other)
     if type(one) is not type(other):
         return False
-    if one == other or (one != one and other != other):  # noqa: PLR0124 - NaN alone differs from itself
+    if type(one) in converters or _is_equal(one, other):
         return True
     if isinstance(one, dict):
         return one.keys() == other.keys() and all(_same(part, other[key]) for key, part in one.items())
@@ -106,6 +109,12 @@ def _same(one: Any, other: Any) -> bool:
         return len(one) == len(other) and all(map(_same, one, other))
     names = [field.name for field in fields(one)] if is_dataclass(one) else getattr(one, "__dict__", ())
     return bool(names) and all(_same(getattr(one, name), getattr(other, name)) for name in names)
+
+
+def _is_equal(one: Any, other: Any) -> bool:
+    with suppress(ValueError, TypeError, RuntimeError):  # it holds an array, whose comparison is no bool
+        return bool(one == other or (one != one and other != other))  # noqa: PLR0124 - NaN alone differs from itself
+    return False
 
 
 def _plain(value: Any) -> Any:
@@ -116,7 +125,24 @@ def _plain(value: Any) -> Any:
     return msgspec.to_builtins(value, builtin_types=_NATIVE, str_keys=True, enc_hook=_other)
 
 
+def _encoded(value: object) -> object:
+    """Return a registered object as plain data. Anything else would reach its `decode` in another form."""
+    plain = converters[type(value)].encode(value)
+    if type(plain) not in _SCALARS:
+        try:
+            data = ZonedPacker().pack(plain)
+            decode(data, max_bytes=len(data), array_max=len(data))
+        except (TypeError, CodecError) as error:
+            raise TypeError(f"the encode function of {type(value).__name__} must return plain data, whose dicts have "
+                            f"strings as keys ({error})") from error
+    return plain
+
+
 def _other(value: Any) -> Any:
+    if value.__class__ in converters:
+        return _encoded(value)
+    if (number := plain_number(value)) is not value:
+        return number
     if hasattr(value, "__fspath__"):  # a path
         name: str = value.__fspath__()
         return name if _is_text(name) else name.encode(errors="surrogateescape")
@@ -124,7 +150,7 @@ def _other(value: Any) -> Any:
         return value.model_dump(mode="json", by_alias=True)
     if hasattr(value, "parse_obj"):
         return json.loads(value.json(by_alias=True))
-    raise TypeError(f"a {type(value).__name__} is not plain data")
+    raise TypeError(f"a {type(value).__name__} is not plain data, and not known to callboard.register_type")
 
 
 def _back(value: Any, member: Any, *, text: bool = False) -> Any:
@@ -152,13 +178,15 @@ def _enum(value: Any, member: type[Enum], *, text: bool) -> Enum:
 
 
 def _made(kind: Any, value: Any) -> Any:
+    if (converter := converter_for(kind)) is not None:
+        return converter.decode(value)
     if hasattr(kind, "__fspath__"):
         return kind(value.decode(errors="surrogateescape") if isinstance(value, bytes) else value)
     if hasattr(kind, "model_validate_json"):
         return kind.model_validate_json(json.dumps(value, default=datetime.isoformat))
     if hasattr(kind, "parse_obj"):
         return kind.parse_obj(value)
-    raise TypeError(f"{kind.__name__} can't be made of plain data")
+    raise TypeError(f"{kind.__name__} can't be made of plain data: this process needs callboard.register_type for it")
 
 
 def _is_text(name: str) -> bool:

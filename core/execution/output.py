@@ -1,4 +1,4 @@
-"""Storage of a job's printed output: its last lines, over all attempts, in one key-value entry.
+"""Storage of a job's printed output: its last lines, over all attempts, in one key-value entry with its runs' usage.
 
 The entry has the kind `data`, which every version encrypts and deletes with its job.
 """
@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, Unsealed
+from callboard.core.execution.usage import Usage, merged, usage_in
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ABSENT, ByIds, Change, Expect, Put
 from callboard.core.text.printable import storable
@@ -55,11 +56,13 @@ class Printed(NamedTuple):
     Attributes:
         earlier: The number of older lines that were discarded.
         unreadable: The reason why a stored entry gave no lines.
+        usage: The processes of its runs.
     """
 
     lines: Sequence[Line] = ()
     earlier: int = 0
     unreadable: str = ""
+    usage: Sequence[Usage] = ()
 
 
 def line_of(at_ms: int, attempt: int, event: str, fields: Mapping[str, object]) -> Line | None:
@@ -107,7 +110,7 @@ def _change(job_id: str, more: Printed, entry: KvEntry | None) -> Change:
     known = set(before.lines)  # deduplicates a retried write; timestamps make lines unique
     lines = sorted([*before.lines, *(line for line in more.lines if line not in known)], key=lambda line: line.at_ms)
     after = newest(lines, before.earlier + more.earlier)
-    data = encode([after.earlier, after.lines], what="a job's output", flat=True)
+    data = encode([after.earlier, after.lines, merged([*before.usage, *more.usage])], what="a job's output", flat=True)
     return Change([Put(DATA, _id(job_id), data, job_id)],
                   [Expect(DATA, _id(job_id), ABSENT if entry is None else entry.version)], owner=job_id)
 
@@ -124,10 +127,19 @@ def _printed_in(entry: KvEntry) -> Printed:
     except CodecError:
         found = None
     match found:
-        case [int(earlier), [*rows], *_] if None not in (lines := [_line_in(row) for row in rows]):
-            return Printed([line for line in lines if line is not None], max(0, min(earlier, 1 << 53)))
+        case [int(earlier), [*rows], *more] if None not in (lines := [_line_in(row) for row in rows]):
+            return Printed([line for line in lines if line is not None], max(0, min(earlier, 1 << 53)),
+                           usage=_usage_in(more))
         case _:
             return Printed(unreadable="another program has written it")
+
+
+def _usage_in(fields: list[Any]) -> tuple[Usage, ...]:
+    match fields:
+        case [[*rows], *_]:
+            return tuple(filter(None, map(usage_in, rows)))
+        case _:
+            return ()
 
 
 def _line_in(row: object) -> Line | None:

@@ -12,7 +12,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from datetime import datetime
 from typing import Any, Final, NamedTuple, cast
 
 from callboard.core.codec import decode, encode
@@ -31,6 +30,7 @@ _ELSEWHERE: Final = 2
 _MARKER_MAX_BYTES: Final = 16 << 10  # a kind and a message within their own limits
 _NO_LIMIT: Final = 1 << 62
 _NAME_DIGITS: Final = 32
+_SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 _JOB: Final = "what the job returned"
 
 
@@ -97,7 +97,7 @@ def encode_result(value: object, what: str = _JOB, max_bytes: int = RESULT_MAX_B
         Unserialisable: The value is not plain data, or could not be decoded, like a dict with non-string keys.
         PayloadTooLarge: The encoding exceeds the limit.
     """
-    packer = ZonedPacker(exact=exact) if exact or isinstance(value, (dict, list, tuple, datetime)) else None
+    packer = ZonedPacker(exact=exact) if exact or type(value) not in _SCALARS else None
     data = encode([_VALUE, value], max_bytes=max_bytes, what=what, packer=packer)
     if packer is not None and any(packer.zones):
         zones = packer.zones.copy()
@@ -106,8 +106,9 @@ def encode_result(value: object, what: str = _JOB, max_bytes: int = RESULT_MAX_B
         try:
             _decode(data)
         except CodecError as error:
-            raise Unserialisable(f"{what} could not be read back ({error.message}); the keys of a dict "
-                                 "must be strings", cause=error) from error
+            why = TypeError("the keys of a dict must be strings, unless an annotation such as dict[int, int] says "
+                            "otherwise") if "map key" in error.message else error
+            raise Unserialisable(f"{what} could not be read back: {why}", cause=why) from error
     return data
 
 

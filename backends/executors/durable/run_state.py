@@ -99,6 +99,12 @@ class Execution:
         del extra_s
         return False
 
+    def before_program(self) -> None:
+        """Prepare for a subprocess that the job is about to start."""
+
+    def record_steps(self, names: str) -> None:
+        """Record the running steps where the node finds them if this process dies."""
+
     def log_event(self, event: str, fields: dict[str, Any]) -> None:
         """Send an event to the node's log."""
 

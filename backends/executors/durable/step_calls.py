@@ -27,7 +27,7 @@ from callboard.backends.executors.durable.step_records import (
 from callboard.backends.executors.durable.step_values import decode_value, encode_value
 from callboard.backends.executors.durable.waits import Checkpoint
 from callboard.backends.executors.job_threads import follow_anyio, follow_process_pools, follow_subprocesses
-from callboard.backends.executors.statements import is_database_error
+from callboard.backends.executors.statements import is_database_error, replaces_interruption
 from callboard.backends.executors.time_limit import raising
 from callboard.core.definitions.hooks import hooks
 from callboard.core.definitions.step_policy import policy_of
@@ -54,6 +54,8 @@ _SLEEP_MIN_MS: Final = 1_000
 """In a shorter pause the job keeps its slot."""
 _TRACEBACK_MAX: Final = 4_000
 _MESSAGE_MAX: Final = 500
+_NAMED_MAX: Final = 3
+"""The number of concurrent steps that a crash names."""
 _STOPPED: Final = "it was stopped by a cancel, or by a timeout around it"
 _UNTRACED: Final = nullcontext()
 _IMMUTABLE: Final = frozenset({type(None), bool, int, float, str, bytes})
@@ -315,6 +317,7 @@ class StepCall(Checkpoint):
         try:
             self.state.attempts.add(attempt)
             siblings.add(attempt)
+            self._record_running()
             with self._traced() if hooks.around_step else _UNTRACED:
                 yield values.append
                 self._check_in_time(attempt)
@@ -328,6 +331,7 @@ class StepCall(Checkpoint):
             current_step.reset(mark)
             self.state.attempts.discard(attempt)
             siblings.discard(attempt)
+            self._record_running()
             if attempt.stopped_ns and in_loop():
                 from callboard.backends.executors.durable.async_tasks import tasks_within  # noqa: PLC0415 - async only
 
@@ -337,6 +341,13 @@ class StepCall(Checkpoint):
                 self.state.execution.extend(min(0.0, time.monotonic() - begun_s - added_s))
             if call.outer is not None and call.outer.inner is not None:
                 call.outer.inner += inner
+
+    def _record_running(self) -> None:
+        attempts = list(self.state.attempts)[: _NAMED_MAX + 1]
+        names = sorted(repr(one.name) for one in attempts if not one.inner)
+        if len(attempts) > _NAMED_MAX:
+            names[_NAMED_MAX:] = ["another"]
+        self.state.execution.record_steps(" or ".join(names))
 
     def _traced(self) -> ExitStack:
         with ExitStack() as stack:
@@ -396,7 +407,7 @@ class StepCall(Checkpoint):
         if self.state.misuse is not None:
             raise raised
         if is_failure and isinstance(error, Exception):
-            if attempt.timed_out and is_database_error(error):
+            if attempt.timed_out and (is_database_error(error) or replaces_interruption(error)):
                 error, error.__cause__ = StepTimeout(), raised
             self._failed(error)
             self._record_failure(self._described(error))

@@ -10,6 +10,7 @@ from datetime import date, datetime, time, timedelta
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 from uuid import UUID
 
+from callboard.core.definitions.custom_types import plain_number
 from callboard.core.errors import CodecError, Unserialisable
 from callboard.core.execution.result import encode_typed, packed_in
 from callboard.core.execution.steps import decode_step, encode_step
@@ -44,7 +45,7 @@ def tag(value: Any, other: Callable[[Any], object] = _refuse) -> Any:
         return [kind.__name__, *(tag(part, other) for part in value)]
     if kind is dict and all(isinstance(key, str) for key in value):
         return {key: tag(part, other) for key, part in value.items()}
-    return other(value)
+    return other(value) if (number := plain_number(value)) is value else number
 
 
 def untag(data: Any, other: Callable[[Any], object] = _unknown) -> Any:

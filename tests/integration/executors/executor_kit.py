@@ -116,10 +116,15 @@ class Rig:
                 if token is None or event.token == token]
 
 
+def _options(variables=None, **options):
+    """Without a store of their own, jobs would write their warnings to a file in the working directory."""
+    return ExecutorOptions(variables={"CALLBOARD_STORE": "memory://", **(variables or {})}, **options)
+
+
 @contextmanager
 def running(kind, slots=2, *, app=(APP,), lease_s=FAR_S, **options):
     """A rig whose pool has started, on a host of its own."""
-    host = host_class()(app, kind, ExecutorOptions(**options), CLOCK)
+    host = host_class()(app, kind, _options(**options), CLOCK)
     try:
         host.start()
         with _pool_on(host, slots, lease_s) as rig:
@@ -163,7 +168,7 @@ class Hosts:
     """Hosts that serve the tests of a file behind each other: each starts an interpreter and imports an app."""
 
     def __init__(self, *, app=(APP,), **options):
-        self._app, self._options = app, ExecutorOptions(**options)
+        self._app, self._options = app, _options(**options)
         self._hosts = {}
 
     def running(self, kind, slots=2):
