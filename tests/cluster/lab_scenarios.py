@@ -13,7 +13,7 @@ import old_version
 from lab_cluster import IN_FLIGHT_S
 from lab_ledger import Excuse
 from lab_network import HOME, run, send_signal
-from lab_servers import SENTINEL_PORT, answers, ask_redis, http_json, sql, start, start_postgresql, start_redis
+from lab_servers import SENTINEL_PORT, WAIT_S, answers, ask_redis, http_json, sql, start, start_postgresql, start_redis
 
 import callboard
 from callboard.core.config import SESSION_TTL_S
@@ -142,9 +142,10 @@ def redis_cluster(cluster):
 
 
 def full_disk(cluster):
-    store, disk = start(cluster.network, "postgresql"), HOME / "disk"
+    disk = HOME / "disk"
     disk.mkdir()
     run("mount", "-t", "tmpfs", "-o", "size=40m,uid=65534,mode=700", "tmpfs", disk)
+    store = start(cluster.network, "postgresql")  # a host sees only earlier mounts
     sql("db1", f"CREATE TABLESPACE small OWNER app LOCATION '{disk}'", "ALTER DATABASE jobs SET TABLESPACE small")
     cluster.open(store)
     cluster.begin_load()
@@ -228,21 +229,29 @@ def broken_leader(cluster, store):
                           "failed runs")
 
 
-def large(cluster, store):
-    """The long jobs keep more slots busy than there are nodes, so that each node gets work."""
-    def hosts_since(from_s):
-        return {one.host for one in cluster.effects() if one.began_s > from_s}
+def work_on_each_node(cluster):
+    """Push a job for each node at once, until each has run one. Single pushes prefer the same idle nodes."""
+    from_s, load = time.time(), cluster.load
+    while idle := set(cluster.nodes) - {one.host for one in cluster.effects() if one.began_s > from_s}:
+        assert time.time() < from_s + WAIT_S, f"these ran no job: {sorted(idle)}"
+        first = len(load.expected)
+        numbers = range(first, first + len(cluster.nodes))
+        load.expected.update(("thumbnail", number) for number in numbers)
+        load.queue.results(load.queue.push_many([app.thumbnail.bind(number) for number in numbers]), timeout=WAIT_S)
 
+
+def large(cluster, store):
+    """The long jobs keep about as many slots busy as there are nodes."""
     cluster.open(start(cluster.network, store), nodes=cluster.size, flags=("--queue", "default:2"))
-    cluster.begin_load(long_jobs=1.2 * cluster.size / app.LONG_S)
-    cluster.wait(lambda: hosts_since(0) >= set(cluster.nodes), "each node runs a job")
+    cluster.begin_load(long_jobs=cluster.size / app.LONG_S)
+    cluster.wait_for_progress(app.LONG_S)
+    work_on_each_node(cluster)
     leader = cluster.leader()
     with cluster.fault(f"the leader of {cluster.size} nodes is killed"):
         cluster.stop(leader, signal.SIGKILL)
         cluster.wait(lambda: cluster.leader() != leader, "another node leads")
-        from_s = time.time()
         cluster.wait(lambda: cluster.events("dispatcher.session_ended", of_node=leader), "its session ends")
-        cluster.wait(lambda: hosts_since(from_s) >= set(cluster.nodes), "each node runs a job of the new leader")
+        work_on_each_node(cluster)
     assert {one.node for one in callboard.Client().status().nodes} == set(cluster.nodes)
     cluster.check()
 
