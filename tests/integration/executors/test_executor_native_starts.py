@@ -40,6 +40,11 @@ options.intra_op_num_threads = 2
 session = onnxruntime.InferenceSession(onnxruntime.datasets.get_example("sigmoid.onnx"), options)
 def use(): return session.run(None, {"x": numpy.ones((3, 4, 5), "float32")})[0].sum()
 """,
+    "torch": """
+import torch
+layer = torch.nn.Linear(512, 512)
+def use(): return layer(torch.ones(512, 512)).shape
+""",
     "grpc": """
 import os, grpc
 channel = grpc.insecure_channel(os.environ["ECHO"], [("grpc.enable_http_proxy", 0)])
@@ -67,7 +72,7 @@ sys.stdin.read()
 def start_method_of(folder, library, **variables):
     """Use a library at import, then in a worker process and in its replacement. Return how those were started."""
     (folder / "app.py").write_text(USES[library] + JOB)
-    variables |= nativekit.variables() | dict.fromkeys(THREAD_VARIABLES, "2")
+    variables = nativekit.variables() | dict.fromkeys(THREAD_VARIABLES, "2") | variables
     with running("process", 1, app=(str(folder / "app.py"),), variables=variables, recycle_jobs=1) as rig:
         for started in (1, 2):
             rig.recorder.wait(lambda recorder, n=started: len(recorder.of("child.started")) >= n, "a process", 200)
@@ -81,6 +86,14 @@ def start_method_of(folder, library, **variables):
 ])
 def test_a_library_in_use_is_forked_only_if_it_survives_that(tmp_path, library, method):
     assert start_method_of(tmp_path, library) == method
+
+
+if TORCH := os.environ.get("CALLBOARD_TEST_TORCH"):  # a folder from `pip install --target`: PyPI's build has gigabytes
+
+    @pytest.mark.parametrize(("threads", "method"), [("1", "fork"), ("2", "spawn")])
+    def test_torch_in_use_is_forked_only_with_one_thread(tmp_path, threads, method):
+        variables = dict.fromkeys(THREAD_VARIABLES, threads)
+        assert start_method_of(tmp_path, "torch", PYTHONPATH=TORCH, **variables) == method
 
 
 def test_a_grpc_channel_in_use_is_not_forked(tmp_path):
