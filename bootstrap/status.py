@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.definitions.signature_compat import A_FUNCTION, in_words
+from callboard.core.execution.readiness import UnreadyPool
 from callboard.core.leader.stored_outliers import Outlier, read_outliers
 from callboard.core.leader.unroutable import missing, serves, takes
 from callboard.core.monitoring.attention import Stuck, held_up, stuck
@@ -218,6 +219,8 @@ class Status:
         summary: One sentence for people, such as "7 jobs have failed, and pictures is behind."
         sleeping: The jobs that sleep, or wait for an event or a child. From 10,000 delayed jobs on, a lower bound.
         approvals: The open approvals, of up to 1,000 jobs.
+        unready: The pools whose worker processes fail to start or are slow to, each with `node`, `pool`, `readiness`
+            and `needs_attention`, which makes the health at least "warning".
         outliers: The pools that get only trial jobs, each with `node`, `pool`, `ejected` and `reason`. An ejected one
             makes the health at least "warning".
     """
@@ -240,6 +243,7 @@ class Status:
     sleeping: Total = field(default_factory=Total)
     approvals: Total = field(default_factory=Total)
     outliers: tuple[Outlier, ...] = ()
+    unready: tuple[UnreadyPool, ...] = ()
 
     def to_dict(self) -> dict[str, Any]:
         """Return the status as plain data, for JSON."""
@@ -267,12 +271,14 @@ def status_of(  # noqa: PLR0913 - one for each read
     apart = {one.queue: one for one in waiting}
     unknown = tuple(_unknown(group, unroutable, sessions) for group in unroutable.groups)
     leader = next((node.node for node in nodes if node.leader), None)
+    unready = _unready(replies, counts)
     return Status(
         store=store,
         leader=leader,
         epoch=fence.epoch,
         health=judge(stats, stuck=bool(alone) or any(not row.nodes for row in unknown)
                      or _held_up([one for one in counts if one.queue not in excused], nodes)
+                     or any(one.needs_attention for one in unready)
                      or (bool(nodes) and (leader is None or leaderless))
                      or any(one.unreadable for one in hours.values())),
         slots=sum(node.slots for node in nodes),
@@ -285,7 +291,19 @@ def status_of(  # noqa: PLR0913 - one for each read
         running=_running([row for row in running if row.id not in ahead], replies),
         unserved=alone,
         unknown=unknown,
+        unready=unready,
     )
+
+
+def _unready(replies: Mapping[str, NodeStatus], counts: Sequence[QueueCounts]) -> tuple[UnreadyPool, ...]:
+    waiting = {count.queue for count in counts if count.ready and not count.paused}
+    found: list[UnreadyPool] = []
+    for status in sorted(replies.values(), key=lambda status: status.node):
+        for pool in status.pools:
+            if (readiness := status.unready.get(pool.name)) is not None:
+                is_missed = not readiness.ready and any(share.queue in waiting for share in pool.queues)
+                found.append(UnreadyPool(status.node, pool.name, readiness, bool(readiness.error) or is_missed))
+    return tuple(found)
 
 
 def _held_up(counts: Sequence[QueueCounts], nodes: Sequence[NodeView]) -> bool:
@@ -366,6 +384,7 @@ def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts]
         [one.queue for one in queues_behind(status, now_ms)], status.approvals,
         long_waits=long_step_since_ms(status, now_ms) is not None,
         store_warnings=sum(one.kind != "refused" for one in status.warnings),
+        unready=len({one.node for one in status.unready if one.needs_attention}),
         ejected=len({one.node for one in status.outliers if one.ejected}),
         refused=sum(one.value for one in status.warnings if one.kind == "refused"))))
 

@@ -43,6 +43,24 @@ class Readiness:
         return f"pool {pool} has {self.ready:,} of {self.slots:,} slots ready: {why}"
 
 
+@dataclass(frozen=True, slots=True)
+class UnreadyPool:
+    """A pool whose worker processes fail to start, or are slow to.
+
+    Attributes:
+        needs_attention: A start has failed, or jobs wait while it has no ready slot.
+    """
+
+    node: str
+    pool: str
+    readiness: Readiness
+    needs_attention: bool
+
+    def describe(self, *, details: bool = True) -> str:
+        """Return `Readiness.describe` with the node's name."""
+        return f"on node {self.node}, {self.readiness.describe(self.pool, details=details)}"
+
+
 class ReadySlots:
     """The count of a pool's ready slots, which ignores the quick replacement of a process."""
 

@@ -54,6 +54,7 @@ class Situation(NamedTuple):
     store_warnings: int = 0
     refused: int = 0
     ejected: int = 0
+    unready: int = 0
 
 
 def summary(now: Situation) -> str:
@@ -65,6 +66,7 @@ def summary(now: Situation) -> str:
         (now.failed, f"{now.failed:,} {'job has' if now.failed == 1 else 'jobs have'} failed"),
         (now.waiting and not is_led, f"{now.waiting:,} {'job waits' if now.waiting == 1 else 'jobs wait'}"),
         (now.failing and is_led, "Most recent runs failed"),
+        (now.unready, f"{now.unready:,} {'node lacks' if now.unready == 1 else 'nodes lack'} worker processes"),
         (now.ejected, f"{now.ejected:,} {'node is' if now.ejected == 1 else 'nodes are'} ejected"),
         (now.store_warnings, "The store needs attention"),
         (now.blocked and is_led, f"{_queues_are(now.blocked)} blocked"),

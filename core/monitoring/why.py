@@ -346,6 +346,9 @@ def _crowded(job: JobRecord, around: WaitContext, nodes: list[SessionView]) -> R
         return Reason("spoiled_count", f"the store says that {_nodes(spoiled)} has {spoiled[0].held:,} jobs, which "
                                        "can't be: another program changed its row; start that node again, and it "
                                        "counts again")
+    if nodes and not any(pool.report.capacity for view in nodes for pool in view.pools if queue in queues_of(pool)):
+        return Reason("no_process", f"no worker process that serves queue {queue} is ready ({_nodes(nodes)}): they are "
+                                    "starting, or fail to; `callboard status` says which")
     slots = sum(_slots(view, queue) or 0 for view in nodes)
     hint = f"; `callboard scale {queue} N` adds slots" * around.hints
     return Reason("no_room", f"all {slots:,} slots that serve queue {queue} are taken ({_nodes(nodes)}), and "

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import os
 import re
 import signal
 import socket
@@ -288,3 +289,37 @@ def test_prometheus_reads_two_nodes_and_every_rule_and_panel_finds_its_numbers(p
             (failed,) = prometheus.query(
                 'sum by (job, name, exported_job) (callboard_jobs_ended_total{outcome="failed"}) > 0')
             assert failed["metric"] == {"job": "callboard", "name": "boom", "exported_job": "boom"}
+
+
+@pytest.mark.slow
+def test_a_node_that_cannot_load_its_model_holds_no_job_and_says_why(place):
+    (place.folder / "models.py").write_text("import callboard, shop\n@callboard.on_child_start\n"
+                                            "def load(): open('<weights>').close()\n")
+    job = place.push("send_email", "--arg", "to=ada", "--queue", "default")
+    with place.node("--monitor", "0", app="models") as node:
+        port = node.wait_event("node.monitored")["port"]
+        status = place.until("the failure", lambda status: status["leader"] and any(
+            one["readiness"]["error"] for one in status["unready"]))
+        assert (status["health"], status["jobs"]["processing_jobs"]) == ("warning", 0)
+        assert ask(port, "/ready") == (503, ("pool default has 0 of 2 slots ready: worker processes fail to start: "
+                                             "the on_child_start hook models.load raised FileNotFoundError\n"))
+        shown = " ".join(place.ok("status").split())
+        assert "1 node lacks worker processes" in shown
+        assert "'<weights>'" in shown
+        assert "no worker process" in place.ok("why", job)
+        (place.folder / "<weights>").touch()
+        place.until("the job", lambda status: status["jobs"]["completed_jobs"] and status["health"] == "healthy")
+        assert ask(port, "/ready") == (200, "it takes jobs\n")
+
+
+@pytest.mark.slow
+def test_a_node_that_loses_its_last_process_hands_its_jobs_back(place):
+    (place.folder / "models.py").write_text("import os, callboard, shop\n"
+                                            "callboard.on_child_start(lambda: os.mkdir('once'))\n")
+    with place.node("--queue", "default:1", "--log-level", "debug", app="models") as node:
+        pid = node.wait_event("child.started")["pid"]
+        os.kill(pid, signal.SIGSTOP)
+        job = place.push("send_email", "--arg", "to=ada", "--queue", "default")
+        eventually(lambda: "took it" in place.ok("why", job), 30.0, "the node has the job")
+        os.kill(pid, signal.SIGKILL)
+        eventually(lambda: "no worker process" in place.ok("why", job), 30.0, "the job is back in its queue")

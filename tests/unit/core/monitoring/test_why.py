@@ -59,6 +59,7 @@ READY_CASES = [
     ("next", JOB._replace(losses=2), around(session()), "nothing is in its way"),
     ("node_isolating", JOB, around(session(held=1, isolating=True)), "runs a job that must run alone"),
     ("next", JOB, around(session(held=2, isolating=True)), "nothing is in its way"),
+    ("no_process", JOB, around(session(capacity=0)), "no worker process that serves queue q is ready"),
     ("no_room", JOB, around(session(held=4, isolating=True)), "all 4 slots"),
     ("spoiled_count", JOB, around(session(held=1 << 62)), "n1 has 4,611,686,018,427,387,904 jobs, which can't be"),
     ("no_room", JOB, around(session(held=4), counts=COUNTS._replace(ready=9)), "all 4 slots"),
