@@ -1,8 +1,10 @@
 """What `callboard job` shows of a run's process: its programs' output, its crash, its pid and its cost."""
 
 import json
+from urllib.request import urlopen
 
 import pytest
+from browser import board
 from clikit import Place
 from kit import eventually
 
@@ -123,6 +125,8 @@ def test_run_shows_its_own_cost_and_not_that_of_the_one_before(place):
     assert second.peak_bytes < first.peak_bytes / 2
     assert "CPU time" in place.ok("job", large.id)
     assert json.loads(place.ok("job", large.id, "--json"))["usage"][0]["pid"] == first.pid
+    with board(place) as url, urlopen(f"{url.rstrip('/')}/job?id={large.id}") as page:  # noqa: S310 - its own
+        assert f"pid {first.pid}, CPU time" in page.read().decode()
 
 
 @pytest.mark.slow
