@@ -8,6 +8,7 @@ from dataclasses import replace
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.extras import not_installed
 from callboard.celery_broker.beat_lease import standing_for_beat
 from callboard.celery_broker.options import NodeOptions, hostname_of
 from callboard.cli.celery_apps import ask_app, with_app_settings
@@ -31,7 +32,7 @@ class CeleryNode:
     def __init__(self, flags: Mapping[str, Any], warn: Callable[[str], None], *, beat: bool) -> None:
         """Read the app's settings, and export those for worker processes. Raises UsageError."""
         if find_spec("celery") is None:
-            raise InvalidArgument("--celery needs the package celery: pip install 'callboard[celery]'")
+            raise not_installed("--celery needs", "celery", "celery")
         given = Config(flags)
         found, modules = ask_app(given, make_tables=not flags.get("store")), given.get("app") or ()
         if found.celery["pool"] not in ("prefork", "processes", "solo", "threads") and not given.get("executor"):

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from callboard.backends.extras import not_installed
 from callboard.cli.options import EXIT_CODES, client_of, json_option, setting_options
 from callboard.cli.output import count, echo_done, hint, progress
 from callboard.config.addresses import mask_url
@@ -93,7 +94,7 @@ def _opened(flags: Mapping[str, Any], broker: str) -> Generator[tuple[Any, Any, 
         raise InvalidArgument("--broker must be a Redis or a RabbitMQ, such as redis://localhost:6379/0. For others, "
                               "let their workers empty the queues")
     if find_spec("celery") is None:
-        raise InvalidArgument("this needs the package celery: pip install 'callboard[celery]'")
+        raise not_installed("this needs", "celery", "celery")
     from callboard.backends.executors.app import import_app  # noqa: PLC0415 - `--help` needs none of it
     from callboard.celery_broker import apps, probe  # noqa: PLC0415 - needs the extra
     from callboard.connections import default_queue  # noqa: PLC0415 - `--help` needs none of it

@@ -11,6 +11,7 @@ from kit import ROOT
 PURE = {
     "__future__",
     "abc",
+    "ast",  # parses a given text
     "base64",
     "bisect",
     "callboard",  # which parts of it: import-linter's contract
