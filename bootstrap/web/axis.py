@@ -56,7 +56,9 @@ def sign_of(one: Changed) -> tuple[str, str]:
     """Return a change's letter and CSS class."""
     if one.what == LEADER:
         return "L", "leader"
-    text, kind = (str(one.fields.get("version")), "deploy") if one.what == DEPLOY else (one.by, "order")
+    text, kind = one.by, "order"
+    if one.what == DEPLOY:
+        text, kind = re.sub(r"^[vV](?=\d)", "", str(one.fields.get("version"))), "deploy"
     return next(filter(str.isalnum, text), "?"), kind
 
 

@@ -10,6 +10,7 @@ from callboard.core.monitoring.attention import most_telling
 from callboard.status import blocked_queues, stuck_of
 from callboard.web import charts
 from callboard.web.access import Role
+from callboard.web.activity import activity
 from callboard.web.failures import buttons_of
 from callboard.web.upcoming import (
     SOON_MINUTES,
@@ -72,13 +73,13 @@ def page(context: PageContext) -> dict[str, Any]:
     snapshot = context.now
     reasons = blocked_queues(snapshot.status)
     queues = _shown(snapshot.status.queues)
-    rows = [_all(snapshot), _longest(snapshot), *(_row(context, queue, reasons.get(queue.queue)) for queue in queues)]
+    rows = [_all(snapshot), *(_row(context, queue, reasons.get(queue.queue)) for queue in queues)]
     # A sleeper with keys or a tenant is listed as waiting, any other as delayed.
     keyed = sum(one.in_line - one.waits.limit.jobs for one in snapshot.status.queues)
     return {"under": under(snapshot.status) + details(snapshot, lambda minutes: empty_at(context, minutes)),
             "asleep": f"state:{'waiting' if 2 * keyed > snapshot.status.sleeping.number else 'delayed'}",
             "rows": rows, "wants": [*_urgent(context), *_wants(context)],
-            "more": len(snapshot.status.queues) - len(queues)}
+            "more": len(snapshot.status.queues) - len(queues), **activity(context)}
 
 
 def _shown(queues: Sequence[QueueView]) -> list[QueueView]:
@@ -124,19 +125,9 @@ def _all(snapshot: Snapshot) -> Row:
     completed = [sum(column) for column in zip(*(line.completed for line in lines), strict=True)]
     failed = [sum(column) for column in zip(*(line.failed for line in lines), strict=True)]
     running = min(status.slots, sum(queue.running for queue in status.queues))
-    return Row("All queues", waiting_text(*status.queues),
+    return Row("All queues", waiting_text(*status.queues), snapshot.age(min(snapshot.first_ms.values(), default=None)),
                running=f"{running:,} of {status.slots:,}", rate=_rate(completed), idle=not running, kind="all",
                past=charts.bars(completed, failed, "Jobs that completed, by the minute; below them those that failed"))
-
-
-def _longest(snapshot: Snapshot) -> Row:
-    """Return the row with the longest wait in any queue."""
-    first_ms = min(snapshot.first_ms.values(), default=None)
-    lines = list(snapshot.history.queues.values())
-    columns = zip(*(line.wait_s for line in lines), strict=True)
-    most = [max((one for one in column if one is not None), default=None) for column in columns]
-    return Row("Wait before start", oldest=snapshot.age(first_ms),
-               past=charts.waits(most, "The longest wait of each minute"), next="dotted: 1 min", kind="waits")
 
 
 def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> Row:

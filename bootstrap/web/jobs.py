@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.checks import NAME_MAX
+from callboard.core.durable.restarts import repairs_of
 from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.leader.unroutable import is_unroutable
@@ -20,6 +21,7 @@ from callboard.reads.jobs import STATES, view_of
 from callboard.reads.workflows import is_flow
 from callboard.web.commands import COMMANDS, Ask
 from callboard.web.export import KINDS
+from callboard.web.filters import ALL_JOBS, menus
 from callboard.web.job_detail import job_of
 from callboard.web.job_texts import value_text
 from callboard.web.redaction import HIDDEN, MASK
@@ -79,7 +81,8 @@ class ElsewhereError(Exception):
 
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables. Raises ElsewhereError if the query is a job id."""
-    text = context.query.get("q", "").strip() or "state:failed"
+    text = context.query.get("q", "").strip() or (
+        "state:failed" if context.now.status.jobs.failed_jobs else "state:completed")
     query, after = Query.of(text), context.query.get("after", "")
     if not query.state and len(text) <= NAME_MAX and text.split() == [text] and job_of(context, text) is not None:
         raise ElsewhereError(context.to.job(text))
@@ -95,9 +98,11 @@ def page(context: PageContext) -> dict[str, Any]:
         "under": _under(found, query, number, skip) + _tag_hint(context, query), "actions": [] if after or skip
         else _actions(context, query, number, found), "titles": _TITLES.get(query.state, ("State", "When")),
         "rows": [_row(context, job, query.state, found.steps.get(job.id)) for job in found.shown],
+        "menus": menus(context, query, found, _STATES),
         "step": query.step, "links": search_links(context, query, found),
         "onward": _onward(context, query, found, skip), "hints": narrower(context, query, found.shown),
         "files": [(kind.upper(), context.to.page(f"jobs.{kind}", q=text)) for kind in KINDS],
+        "repairs": repairs_of(context.client.store, [job.id for job in found.shown]),
         "wider": [] if found.shown else wider(context, query),
         "first": context.to.page("jobs", q=text) if after or skip else "",
         **({"every": SEARCH_EVERY_S} if query.searches else {}),
@@ -311,4 +316,4 @@ def wider(context: PageContext, query: Query) -> list[SearchLink]:
         if key not in {"", "state"} and value.strip('"*'):
             found[" ".join([*words[:at], value, *words[at + 1 :]])] = f"{value} anywhere"
     leads = [SearchLink(label, context.to.page("jobs", q=text)) for text, label in found.items()]
-    return [*leads[:HINTS_MAX], SearchLink("all jobs", context.to.page("jobs", q="queue:*"))]
+    return [*leads[:HINTS_MAX], SearchLink("all jobs", context.to.page("jobs", q=ALL_JOBS))]

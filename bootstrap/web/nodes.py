@@ -76,7 +76,7 @@ def page(context: PageContext) -> dict[str, Any]:
     held = sum(pool.held for node in status.nodes for pool in node.pools)
     jobs = "1 job is" if held == 1 else f"{held:,} jobs are"
     return {"sentence": f"{nodes}; {leads}." if live else "No node runs.",
-            "under": f"Epoch {status.epoch} of this store. {jobs} with a node.",
+            "under": f"{jobs} running or assigned to a node.",
             "rows": sorted(rows, key=lambda row: row.name)}
 
 

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from callboard.client import Client
+    from callboard.core.monitoring.throughput import Series
     from callboard.core.ports import JobStore
     from callboard.core.records import DueTime, MinuteEntry, ScheduleRow
     from callboard.status import QueueView, Status
@@ -83,6 +84,7 @@ class Kept:
 
     Attributes:
         failures: Failed jobs by cause.
+        few_jobs: The overview's chart of a store with few jobs, after a value that changes with them.
         searching: A lock that allows one search at a time.
     """
 
@@ -93,6 +95,7 @@ class Kept:
         self.failures = Failures()
         self.task_names = NodeNames()
         self.streams = StreamTails()
+        self.few_jobs: tuple[object, Series | None] | None = None
         self.searching = threading.Lock()
 
 

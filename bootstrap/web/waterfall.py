@@ -14,10 +14,12 @@ from callboard.core.execution.attempt_records import CANCELLED
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.history import describe_entry
 from callboard.core.monitoring.previews import CUT, preview
+from callboard.core.monitoring.search import typed
 from callboard.core.monitoring.step_views import PREVIEW_MAX, describe_tokens
 from callboard.core.monitoring.time_axis import Span, time_axis
 from callboard.core.text.printable import first_line, json_text, printable_lines, span
 from callboard.web import charts
+from callboard.web.filters import search_for
 from callboard.web.job_texts import arguments_text
 from callboard.web.redaction import HIDDEN
 from callboard.web.restarts import restart_links
@@ -174,6 +176,8 @@ def _row(context: PageContext, job: JobRecord, step: HistoryStep, lane: Markup) 
     if view.child:
         to_child = context.to.flow if entry.what == "run" else context.to.job
         links.insert(0, (f"Open the {view.kind}", to_child(view.child)))
+    if entry.what != "undo" and (search := search_for(typed("name", job.name), "step", view.name)):
+        links.append(("This step in other runs", context.to.page("jobs", q=search)))
     if view.state != "waits" and entry.what != "undo":
         links += restart_links(context, job, view.name)
     label = _APPROVAL.sub(r"\1\2", view.label)

@@ -60,6 +60,7 @@ STATES: Final = {"fork": FINISHED, "rerun": LIVE | {JobState.FAILED}}
 """The jobs that each action is for."""
 _FORK: Final = "fork "
 _ORIGINAL: Final = "original "
+_RERUN: Final = "rerun "
 _RESTARTED: Final = f"{OURS}restarted "
 """The prefix, before a digest of step and label, of the record of a fork or rerun. Later ones keep it."""
 _ENTRIES_AT_ONCE: Final = 50
@@ -82,6 +83,14 @@ def lineage_of(store: KvStore, job_id: str) -> Lineage:
     found = {one.id: one.data.decode() for one in store.read_entries([ByIds(DATA, ids)]).entries[0]
              if one.data.isascii()}
     return Lineage(*(found.get(entry_id, "") for entry_id in ids))
+
+
+def repairs_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, str]:
+    """Return "fork", "rerun" or "forked" for each of these jobs that is one, or that was repaired that way."""
+    words = {_ORIGINAL: "fork", _RERUN: "rerun", _FORK: "forked"}
+    found = store.read_entries([ByIds(DATA, [prefix + job_id for job_id in job_ids]) for prefix in words]).entries
+    return {one.id.removeprefix(prefix): words[prefix] for prefix, entries in zip(words, found, strict=True)
+            for one in entries}
 
 
 def digest_of(*parts: object) -> str:
@@ -257,7 +266,8 @@ def rerun(restart: Restart) -> None:
              *_drop_events(restart), *approvals.drops(job_id), *drop_values(job_id, stored.history),
              Drop(PROGRESS, job_id)]
     change = wake._replace(
-        writes=[*pages, *drops, *rollback.writes, put_saga(job_id, SAGA_CHECK_MS),
+        writes=[Put(DATA, _RERUN + job_id, b"", job_id),
+                *pages, *drops, *rollback.writes, put_saga(job_id, SAGA_CHECK_MS),
                 *[put_warned(job_id)] * bool(restart.warnings)], notify=rollback.notify,
         moves=[*wake.moves, *(Move(child, Event.FORGET, needed=True) for child in restart.failed_children)],
         expects=[*wake.expects, *rollback.expects, stored.page, Expect(DATA, undone_id(job_id), ABSENT)], owner=job_id)

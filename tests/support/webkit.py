@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import urllib.request
 import uuid
+from contextlib import contextmanager
 from urllib.error import HTTPError
 from urllib.parse import urlencode
 
@@ -12,6 +13,7 @@ from asgikit import Http
 import callboard
 from callboard.core.body import encode_body
 from callboard.web.application import Site
+from callboard.web.server import WebServer
 
 EVIL = "<script>alert('evil')</script><b onclick=\"evil()\">&amp;"
 OURS = {"sec-fetch-site": "same-origin"}
@@ -20,6 +22,16 @@ OURS = {"sec-fetch-site": "same-origin"}
 def body(**arguments):
     """A job's body, as a program's push makes it."""
     return encode_body("any", arguments, {"t": [EVIL], "h": {EVIL: EVIL}})
+
+
+@contextmanager
+def served(app, address="127.0.0.1:0"):
+    server = WebServer(app, address)
+    server.start()
+    try:
+        yield server.url
+    finally:
+        server.stop()
 
 
 def without_nodes(monkeypatch):

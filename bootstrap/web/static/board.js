@@ -55,7 +55,7 @@ function show(page) {
 const title = document.title;
 let mark = "", held = false, asked = 0, fresh = Date.now(), trouble = "";
 
-const isBusy = () => held || $("dialog[open], main :active, main tbody [type=checkbox]:checked") || !getSelection().isCollapsed;
+const isBusy = () => held || $("dialog[open], .menus [open], main :active, main tbody [type=checkbox]:checked") || !getSelection().isCollapsed;
 const write = (node, text) => node.textContent === text || (node.textContent = text);
 
 // Show whether the page is live, or since when it has been stale.
@@ -165,6 +165,11 @@ document.addEventListener("click", async (event) => {
     field.select();
   }
 });
+
+// An open menu closes at a click elsewhere, or at Escape.
+
+document.addEventListener("click", (event) => all(".menus [open]").forEach((menu) => menu.contains(event.target) || (menu.open = false)));
+document.addEventListener("keydown", (event) => event.key === "Escape" && all(".menus [open]").forEach((menu) => ((menu.open = false), $("summary", menu).focus())));
 
 // Keyboard shortcuts
 

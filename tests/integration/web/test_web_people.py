@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections import Counter
-from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from urllib.parse import urlencode
@@ -14,7 +13,7 @@ from browser import browsers
 from kit import eventually
 from pasts import pools_minute, write
 from storesteps import claim, node_of, plan
-from webkit import without_nodes
+from webkit import served, without_nodes
 
 import callboard
 import callboard.web
@@ -25,7 +24,6 @@ from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import ErrorRecord, Held, NewJob, Outcome, OutcomeKind, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
 from callboard.web.application import PAGES
-from callboard.web.server import WebServer
 from callboard.web.standalone import site_of
 from callboard.web.users import line_of
 
@@ -62,16 +60,6 @@ def window(tmp_path_factory):
 def client(monkeypatch):
     for url in without_nodes(monkeypatch):
         yield callboard.Client(url)
-
-
-@contextmanager
-def served(app, address="127.0.0.1:0"):
-    server = WebServer(app, address)
-    server.start()
-    try:
-        yield server.url
-    finally:
-        server.stop()
 
 
 def board_of(client, role):

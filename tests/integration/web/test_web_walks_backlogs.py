@@ -35,7 +35,7 @@ def test_why_does_a_queue_not_move(walk):
     window, url, _ = walk
     window.open(url)
     window.one("h1", "charges is blocked")
-    window.click("#lines tbody:last-child a", "charges")
+    window.click("#queues tbody a", "charges")
     window.until("h1", "200 jobs in charges wait for stripe; its limit is 0")
     window.click(".awaited a", "stripe")
     assert window.url.endswith("work?key=stripe")
