@@ -115,10 +115,12 @@ def _row(context: PageContext, node: NodeView, jobs: Sequence[RunningView], reco
         words.append("does not answer")
     if restarts := sum(node.restarts.values()):
         words.append(f"{restarts:,} actor restart{'s' * (restarts != 1)}")
+    unready = [one for one in snapshot.status.unready if one.node == node.node]
+    words += [one.readiness.describe(one.pool, details=context.person.sees) for one in unready]
     outliers = [one for one in snapshot.status.outliers if one.node == node.node]
     words += [one.reason for one in outliers]
     tag = ", ".join(word for word, true in (("leads", node.leader), ("draining", node.draining),
-                                            ("runs one job alone", node.isolating),
+                                            ("runs one job alone", node.isolating), ("not ready", bool(unready)),
                                             *{one.state: True for one in outliers}.items()) if true)
     order = COMMANDS["undrain" if node.draining else "drain"]
     return Row(
