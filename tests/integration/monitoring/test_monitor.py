@@ -11,6 +11,7 @@ import socket
 import threading
 from contextlib import closing
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 import servers
@@ -296,7 +297,7 @@ def test_a_node_that_cannot_load_its_model_holds_no_job_and_says_why(place):
     (place.folder / "models.py").write_text("import callboard, shop\n@callboard.on_child_start\n"
                                             "def load(): open('<weights>').close()\n")
     job = place.push("send_email", "--arg", "to=ada", "--queue", "default")
-    with place.node("--monitor", "0", app="models") as node:
+    with place.node("--monitor", "0", app="models") as node, board(place) as address:
         port = node.wait_event("node.monitored")["port"]
         status = place.until("the failure", lambda status: status["leader"] and any(
             one["readiness"]["error"] for one in status["unready"]))
@@ -307,6 +308,8 @@ def test_a_node_that_cannot_load_its_model_holds_no_job_and_says_why(place):
         assert "1 node lacks worker processes" in shown
         assert "'<weights>'" in shown
         assert "no worker process" in place.ok("why", job)
+        for path in ("/", "/nodes"):
+            assert "&lt;weights&gt;" in ask(urlsplit(address).port, path)[1]
         (place.folder / "<weights>").touch()
         place.until("the job", lambda status: status["jobs"]["completed_jobs"] and status["health"] == "healthy")
         assert ask(port, "/ready") == (200, "it takes jobs\n")
