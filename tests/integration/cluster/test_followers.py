@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 import socket
 from contextlib import closing, contextmanager
@@ -131,6 +132,17 @@ def test_a_later_listen_has_its_own_deadline(url, monkeypatch, caplog):
         proxy.delay_s = 0.2
         store.listen("leader", lambda: None)
     assert "unavailable" not in caplog.text
+
+
+def test_an_idle_follower_makes_few_statements_for_each_heartbeat(tmp_path):
+    with servers.postgresql(settings={"log_statement": "all"}) as server, callboard.Client(server.url) as client, \
+            closing(client.queue), two_nodes(client, tmp_path, "--lease-ttl", "5", "--session-ttl", "10"):
+        def is_quiet():
+            statements = re.findall(r" follower LOG:  (?:statement|execute \S+): (.*)", server.log.read_text())
+            beats = [at for at, text in enumerate(statements) if text.startswith("WITH beaten")]
+            return len(beats) > 6 and beats[-1] - beats[-5] <= 4 * 7
+
+        eventually(is_quiet, WAIT_S, "at most seven statements for each of four heartbeats")
 
 
 def test_an_idle_follower_holds_two_connections_and_can_lead_without_a_third(tmp_path):

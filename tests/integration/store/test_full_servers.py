@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 import redis
@@ -53,3 +53,15 @@ def test_refused_callers_wait_for_the_connection_in_use(server):
         eventually(lambda: pool._waiters, WAIT_S, "a caller waits")
         give_back(loan, sound=True)
         assert [one.result().new for one in pushes] == [1, 1, 1]
+
+
+def test_a_node_leaves_the_last_connections_to_others():
+    settings = {"max_connections": "10", "superuser_reserved_connections": "0"}
+    with servers.postgresql(settings=settings) as server, closing(open_store(server.url, SystemClock())) as store:
+        store.pool.resize(10)
+        store.grow_sparingly()
+        for at_once, kept in ((3, 3), (9, 1)):
+            with ExitStack() as reads:
+                for _ in range(at_once):
+                    reads.enter_context(store._read_tx(("operator.counts",)))
+            assert len(store.pool._idle) == kept

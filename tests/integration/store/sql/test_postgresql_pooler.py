@@ -186,3 +186,11 @@ def test_notifications_can_bypass_the_pooler_but_not_to_another_database(server,
             store.listen("unpolled", lambda: None)
             eventually(lambda: "lead to another database" in caplog.text, WAIT_S, "it is reported")
             assert not store.notifications_reliable()
+
+
+@pytest.mark.slow
+def test_a_single_statement_has_our_isolation_whatever_the_default(server):
+    edit(server.url, "CREATE DATABASE strict", "ALTER DATABASE strict SET default_transaction_isolation = serializable")
+    with servers.pgbouncer(server) as pooler, closing(opened(pooler.url_of(server.url_of("strict")))) as store:
+        found = store._database.write_idempotent("SELECT current_setting('transaction_isolation')", ())
+    assert found == [("read committed",)]
