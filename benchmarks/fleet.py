@@ -8,6 +8,7 @@
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import re
 import statistics
@@ -74,10 +75,12 @@ def start_nodes(ending: ExitStack, url: str, count: int) -> Path:
         if len(nodes) < min(count, ready + 2):
             nodes.append(ending.enter_context(subprocess.Popen(
                 [sys.executable, "-m", "callboard", "node", "--app", "fleet_app", "--queue", "default:2", "--executor",
-                 "thread", "--node-id", f"n{len(nodes)}"],
+                 "thread", "--log-format", "json", "--node-id", f"n{len(nodes)}"],
                 cwd=Path(__file__).parent, env=os.environ | {"CALLBOARD_STORE": url}, stderr=output)))
             ending.callback(nodes[-1].terminate)
         time.sleep(0.1)
+    for node in nodes:  # so that they stop together
+        ending.callback(node.terminate)
     return log
 
 
@@ -109,6 +112,8 @@ def report(meter: Meter, url: str, nodes: int) -> None:
         _, seconds, connections = meter.measure(drain)
         print(f"{len(ids)} durable jobs at once: {client.status().jobs.failed_jobs} failed, in {seconds:.0f} s, "
               f"with up to {max(connections)} connections")
+        for job in queue.jobs(state="failed", limit=5):
+            print("   ", job.error)
         queue.close()
 
 
@@ -127,8 +132,12 @@ def main() -> None:
         log = start_nodes(ending, f"{url}?listen_port={server.port}" if given.via == "listen" else url, given.nodes)
         time.sleep(SETTLE_S)
         report(meter, url, given.nodes)
-        print(", ".join(f"{event}: {log.read_text().count(event)}" for event in (
-            "dispatcher.term_begun", "dispatcher.session_ended", "store_away", "status_failed")))
+        events = [json.loads(line) for line in log.read_text().splitlines() if line.startswith("{")]
+        troubles = Counter(f"{one['event']} {one.get('reason') or one.get('error', '')}"[:200] for one in events
+                           if one["level"] != "info" or one["event"] == "elector.stepped_down")
+        for text, times in troubles.most_common(10):
+            print(f"{times} x {text}")
+        print(f"load average: {os.getloadavg()[0]:.0f}")
 
 
 if __name__ == "__main__":

@@ -22,8 +22,10 @@ CONNECTIONS_MAX: Final = 8
 """The limit per store, except in a node, which has a setting for it."""
 REST_S: Final = 10.0
 """Connections that are unused for this long are closed, except for one."""
-CONNECT_AGAIN_S: Final = 0.5
-"""While the server is short of connections, a caller waits this long for one of the pool's before it opens another."""
+SCARCE_REST_S: Final = 1.0
+"""The same while the server is short of connections."""
+CONNECT_AGAIN_S: Final = 1.0
+"""Meanwhile a caller waits this long for one of the pool's, and the pool tries to open another only this often."""
 _BUSY_S: Final = 1.0
 """A pool that runs empty twice within this time is busy, and grows without `patience_s`."""
 
@@ -60,9 +62,9 @@ class PoolBase(Generic[T]):
         self._lock = threading.RLock()  # the garbage collector may end an abandoned transaction at any time
         self._idle: list[T] = []
         self._slots = Slots(self._most)
-        self._waiters: dict[Loan[T], SimpleQueue[None]] = {}
+        self._waiters: dict[Loan[T], SimpleQueue[None] | None] = {}  # one that is connecting keeps its place
         self._spare = 0  # the lowest idle count since the last check
-        self._empty_s = self._scarce_until_s = -math.inf
+        self._empty_s = self._tried_s = self._scarce_until_s = -math.inf
 
     def resize(self, most: int) -> None:
         """Change the maximum number of connections."""
@@ -100,6 +102,11 @@ class PoolBase(Generic[T]):
             pause_s = CONNECT_AGAIN_S
         self._empty_s = begun_s
         while (found := self._await_returned(loan, pause_s)) is None:
+            now_s = time.monotonic()
+            if now_s < min(self._scarce_until_s, self._tried_s + CONNECT_AGAIN_S, begun_s + wait_s) and self.has_lent:
+                pause_s = CONNECT_AGAIN_S  # even a refused connection costs the server a process
+                continue
+            self._tried_s = now_s
             try:
                 found = loan.connection = connect()
             except Exception as error:
@@ -107,7 +114,7 @@ class PoolBase(Generic[T]):
                     raise
                 self.mark_scarce()
                 with self._lock:
-                    if not (self._idle or (self.has_lent and time.monotonic() < begun_s + wait_s)):
+                    if not (self._idle or (self.has_lent and now_s < begun_s + wait_s)):
                         raise
                 pause_s = CONNECT_AGAIN_S
             else:
@@ -126,13 +133,13 @@ class PoolBase(Generic[T]):
         with suppress(Empty):
             returned.get(timeout=pause_s)
         with self._lock:
-            del self._waiters[loan]
+            self._waiters[loan] = None
             return loan.connection
 
     def _put_back(self, loan: Loan[T], connection: T) -> None:
         """Pass a sound connection to the first waiter, or make it idle. Call with the lock held."""
         for waiter, returned in self._waiters.items():
-            if waiter.connection is None:
+            if returned is not None and waiter.connection is None:
                 loan.connection, waiter.connection = None, connection
                 returned.put(None)
                 return
@@ -205,7 +212,7 @@ class Pool(PoolBase[C]):
         """
         gone: list[C] = []
         with self._lock:
-            self._waiters.pop(loan, None)  # its wait was interrupted
+            self._waiters.pop(loan, None)
             if (connection := loan.connection) is not None:
                 if sound and connection.open and not self._closed:
                     self._put_back(loan, connection)
@@ -231,12 +238,11 @@ class Pool(PoolBase[C]):
         self.drop_idle()
 
     def _rested(self) -> list[C]:
-        """Remove and return the connections that were unused since the last check, or that others may need now."""
+        """Remove and return the connections that were unused since the last check."""
         now_s = time.monotonic()
-        is_scarce = now_s < self._scarce_until_s
-        if now_s - self._checked_s < REST_S and not is_scarce:
+        if now_s - self._checked_s < (SCARCE_REST_S if now_s < self._scarce_until_s else REST_S):
             return []
-        count = len(self._idle) - 1 if is_scarce else min(self._spare, len(self._idle) - 1)
+        count = min(self._spare, len(self._idle) - 1)
         gone, self._idle = self._idle[:count], self._idle[count:]
         self._spare, self._checked_s = len(self._idle), now_s
         return gone

@@ -101,7 +101,7 @@ class KvPart(Part):
         feed, lengths = ("feed.first", feed_max), ("kv.lengths", lengths_of)
         more: list[Call] = [*([feed] if feed_max else []), *([lengths] if lengths_of else [])]
         reads = list(dict.fromkeys(calls + more))
-        with self._read_tx(*reads) as tx:
+        with self._read_tx(*reads) if reads else self._row_tx() as tx:
             if epoch is not None:
                 tx.fenced(epoch)
             rows = {call: tx.run(*call).fetchall() for call in reads}

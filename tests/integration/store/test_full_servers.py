@@ -55,7 +55,9 @@ def test_refused_callers_wait_for_the_connection_in_use(server):
         assert [one.result().new for one in pushes] == [1, 1, 1]
 
 
-def test_a_node_leaves_the_last_connections_to_others():
+def test_a_node_leaves_the_last_connections_to_others(monkeypatch):
+    monkeypatch.setattr("callboard.backends.store.pool.SCARCE_REST_S", 0.0)
+    monkeypatch.setattr("callboard.backends.store.pool.REST_S", 600.0)
     settings = {"max_connections": "10", "superuser_reserved_connections": "0"}
     with servers.postgresql(settings=settings) as server, closing(open_store(server.url, SystemClock())) as store:
         store.pool.resize(10)

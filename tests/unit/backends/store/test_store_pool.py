@@ -163,7 +163,8 @@ def test_a_refusal_is_raised_if_no_connection_comes_back(pool, monkeypatch):
         borrow(pool)
 
 
-def test_spare_connections_are_closed_at_once_while_the_server_is_short_of_them(pool, made):
+def test_spare_connections_are_closed_sooner_while_the_server_is_short_of_them(pool, made, monkeypatch):
+    monkeypatch.setattr(pools, "SCARCE_REST_S", 0.0)
     lent = [borrow(pool) for _ in range(3)]
     pool.mark_scarce()
     for loan in lent:
