@@ -52,7 +52,7 @@ _REAL_TEXT = """\
 Empty jobs are pushed one by one while the workers are stopped. Timing starts when they resume. CPU is that of the
 workers and the server, until half a second after the last job. A key lets one job run at a time. `process` is
 callboard's default executor. DBOS polls its two queues every 10 ms, and its waits keep their thread;
-callboard's give up the slot, except for a [short child](../docs/durable.md#child-jobs)."""
+callboard's give up the slot, except for a [short child](../docs/sagas.md#child-jobs)."""
 _ADMISSION_TEXT = """\
 Two baselines show what keys and tenants cost at least. *No admission* runs plain jobs, but assigns no more at a time
 than 100 keys or the tenants' [window](../docs/limits.md#multi-tenant-fairness) allow. *Bare admission* runs the real

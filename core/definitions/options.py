@@ -306,7 +306,7 @@ OPTIONS: Final = {option.name: option for option in (
     Option("permanent", "classes", "exceptions that are not retried", exception_classes, of_push=False),
     Option("strict", "flag", "fail permanently where a durable function would only get a warning",
            lambda v: flag(v, "strict"), default="False", of_push=False,
-           in_code="; see [warnings](durable.md#warnings-and-strict-jobs)"),
+           in_code="; see [warnings](durable-reference.md#warnings-and-strict-jobs)"),
     Option("record_arguments", "flag", "store a short form of each step's arguments",
            lambda v: flag(v, "record_arguments"), default="False", of_push=False,
            in_code="; see [inspect a run](steps.md#inspect-a-run)"),

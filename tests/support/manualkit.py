@@ -22,10 +22,11 @@ class Page(NamedTuple):
     commands: list[str]
 
 
-def read(name: str) -> Page:
+def read(name: str, *continued: str) -> Page:
+    """Return the code of a page, and of those that go on from it."""
     page = Page({}, "", [], [])
     script = ""
-    for block in BLOCK.finditer((MANUAL / name).read_text(encoding="utf-8")):
+    for block in BLOCK.finditer("".join((MANUAL / one).read_text(encoding="utf-8") for one in (name, *continued))):
         mark, kind, text = block["mark"] or "", block["kind"], block["text"]
         commands = [line[2:] for line in text.splitlines() if line.startswith("$ ")]
         nodes = [command for command in commands if command.startswith("callboard node --app")]

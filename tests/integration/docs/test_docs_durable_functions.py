@@ -19,8 +19,9 @@ from callboard.stores import migrate_store
 
 pytestmark = pytest.mark.slow
 
-PAGE = read("durable.md")
+PAGE = read("durable.md", "sagas.md", "durable-reference.md")
 WEEKS = """
+from dunning import collect
 from orders import fulfil
 from callboard import testing
 
@@ -30,6 +31,9 @@ with testing.as_default(testing.memory_queue()) as queue:
     queue.send(approved, "approved")
     testing.drain(queue, delayed=True)
     print(queue.results([approved, forgotten], timeout=0))
+    unpaid = queue.push(collect.bind(7))
+    testing.drain(queue, delayed=True)
+    assert queue.result(unpaid, timeout=0) == "to the lawyers"
 """
 
 

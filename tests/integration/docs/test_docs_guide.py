@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.slow
 
 WITH_SERVERS = {"frameworks.md", "durable.md"}  # test_web_frameworks.py and test_docs_durable_functions.py do it
+WITH_SERVERS |= {"sagas.md", "durable-reference.md"}  # they go on from durable.md
 WITH_SERVERS |= {"http.md", "agents.md", "testing-agents.md"}  # test_httpapi_clients.py, test_agents.py
 PAGES = ["../README.md", *sorted({path.name for path in MANUAL.glob("*.md")} - WITH_SERVERS)]
 PAGES = [name for name in PAGES if not (ROOT / "tests/integration/docs" / f"test_docs_{name[:-3]}.py").exists()]

@@ -21,7 +21,7 @@ BUILD_S = 900
 PAGE_OF = {
     "concurrency": "limits", "rate limit": "limits", "multi-tenant": "limits", "retry": "retries", "backoff": "retries",
     "dead letter": "retries", "priority": "jobs", "idempotency": "idempotency", "periodic": "scheduling",
-    "durable": "durable|steps", "saga": "durable", "signal": "durable|patterns", "webhook": "durable",
+    "durable": "durable|steps", "saga": "sagas", "signal": "durable|patterns", "webhook": "durable",
     "fan-out": "workflows", "batching": "patterns", "cancel in progress": "patterns|unique",
     "graceful shutdown": "deployment", "streaming": "streams", "push_many": "api/queue",
 }

@@ -68,5 +68,6 @@ def test_transactional_steps_with_sqlalchemy_and_django(tmp_path, executor):
     callboard.connect(f"sqlite:///{tmp_path}/orders.db").close()
     with closing(sqlite3.connect(tmp_path / "orders.db")) as db:
         db.execute("CREATE TABLE bookings (trip)")
-        run(tmp_path, {**read("durable.md").files, "trips_app.py": DJANGO}, "trips_app", executor, BOOK)
+        run(tmp_path, {**read("durable.md", "sagas.md", "durable-reference.md").files, "trips_app.py": DJANGO},
+            "trips_app", executor, BOOK)
         assert db.execute("SELECT * FROM bookings ORDER BY 1").fetchall() == [(1,), (2,), (3,)]
