@@ -76,6 +76,7 @@ class Import(Transfer):
         self._queues, self._are_named = sorted(set(queues) or {*app.amqp.queues, *served}), bool(queues)
         self._is_redis = connection.transport.driver_type == "redis"
         self._publisher = Publisher(store)
+        self._redelivered: set[str] = set()
         self.workers: list[str] = []
         self.total = sum(map(self._length, self._queues))
 
@@ -132,7 +133,9 @@ class Import(Transfer):
         if not self._is_redis:  # RabbitMQ numbers its deliveries anew, and counts them in an x- header
             headers = sorted(one for one in received.headers.items() if not one[0].startswith("x-"))
             tag = sha256(repr((headers, received.body)).encode()).hexdigest()
-            if not received.delivery_info["redelivered"] and self._store.job(job_id_of(received.headers["id"])):
+            if received.delivery_info["redelivered"] and tag not in self._redelivered:
+                self._redelivered.add(tag)
+            elif self._store.job(job_id_of(received.headers["id"])):
                 tag = os.urandom(8).hex()  # the same call was sent twice
         route = {name: received.delivery_info.get(name) for name in ("exchange", "routing_key")}
         return from_kombu(received.body, received.content_type, received.content_encoding, _headers(received),
@@ -216,11 +219,9 @@ class Export(Transfer):
             self.left["interrupted or revoked; run a node until it has reported that, and then this again"] += 1
         else:
             queue, sent = unescape(job.queue), to_kombu(message, None)
-            # The new header tells it from its earlier self, should it be imported again.
             self._producer.publish(
                 sent.body, routing_key=queue, declare=[self._app.amqp.queues[queue]], content_type=sent.content_type,
-                content_encoding=sent.content_encoding, headers={**_headers(sent), "callboard_job": job.id},
-                **_properties(sent))
+                content_encoding=sent.content_encoding, headers=_headers(sent), **_properties(sent))
             self._store.apply_changes([Change(moves=[Move(job.id, Event.PURGE)])], durable=True)
             self.moved[queue] += 1
 

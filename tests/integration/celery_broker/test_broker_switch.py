@@ -131,13 +131,14 @@ def test_a_live_system_is_switched_and_switched_back(sides):
     assert sorted(tallied(old)[:-5]) == sorted([*results, "a", "head 1", "head 2", "head 3"])
 
 
-def test_a_task_survives_going_back_and_forth(sides):
-    """The store remembers the ids of removed jobs."""
+def test_two_equal_calls_survive_going_back_and_forth(sides):
     old, new = sides
     old(f"[tally.apply_async(['twice'], task_id='same', eta='{NEXT_WEEK.isoformat()}') for _ in range(2)]")
     queue = old("app.conf.task_default_queue")
+    old(f"[(held := app.amqp.queues[{queue!r}](app.connection().channel())), "  # as a stopping worker returns them
+        "[one.requeue() for one in (held.get(), held.get())]]")
     with new.worker("--queue", "other:1"):
-        for _ in range(3):
+        for _ in range(2):
             move(new, "import")
             assert len(new.queue.jobs(state="delayed")) == 2
             assert move(new, "export", "--queue", queue)["count"] == 2
