@@ -339,7 +339,8 @@ def _usage(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:
     """Return the process of each run for which it is known, numbered as in `_runs`."""
     known = {one.token: one for one in _printed(context, record.id).usage}
     tokens = dict.fromkeys([*(run.token for run in record.history if run.assigned_ms), record.token])
-    return [(f"Run {number}", known[token].describe()) for number, token in enumerate(tokens, 1) if token in known]
+    return [(f"Run {number}", known[token].describe()) for number, token in enumerate(tokens, 1)
+            if token is not None and token in known]
 
 
 def _facts(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:

@@ -91,6 +91,7 @@ def page(context: PageContext) -> dict[str, Any]:
     skip = int(summary) if (summary := context.query.get("skip", "")[:9]).isdecimal() else 0
     found = find(context, text, SCAN_MAX if query.searches else SHOWN_MAX, after, skip=skip)
     number = len(found.targets) if query.searches else _count(context, query.state, query.queue)
+    ids = [job.id for job in found.shown]
     named = [] if after or skip else matching_names(context, query)
     return {
         "query": text, "state": query.state, "states": _states(context), "named": named,
@@ -102,7 +103,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "step": query.step, "links": search_links(context, query, found),
         "onward": _onward(context, query, found, skip), "hints": narrower(context, query, found.shown),
         "files": [(kind.upper(), context.to.page(f"jobs.{kind}", q=text)) for kind in KINDS],
-        "repairs": repairs_of(context.client.store, [job.id for job in found.shown]),
+        "repairs": context.reads.get(("repairs", *ids), lambda: repairs_of(context.client.store, ids)),
         "wider": [] if found.shown else wider(context, query),
         "first": context.to.page("jobs", q=text) if after or skip else "",
         **({"every": SEARCH_EVERY_S} if query.searches else {}),

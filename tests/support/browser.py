@@ -145,6 +145,7 @@ class Browser:
     def size(self, width: int, height: int) -> None:
         """Show so much of a page: a window has edges."""
         self.ask("POST", "/window/rect", width=width, height=height)
+        eventually(lambda: self.run("return innerWidth") <= max(width, 500), 30, "the page has the new width")
         inner = self.run("return [innerWidth, innerHeight]")
         self.ask("POST", "/window/rect", width=2 * width - inner[0], height=2 * height - inner[1])
 

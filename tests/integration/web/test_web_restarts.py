@@ -44,7 +44,7 @@ def form_of(page):
 def test_search_lists_results_and_neither_shows_nor_matches_secrets():
     board, blind = Board(DEFAULT_STORE), Board(DEFAULT_STORE, "operate", seeing=Role.DELETE)
     page = board.page("jobs", q=f"{WRONG} since:1h")
-    assert ("3 jobs match" in page, page.count("-1111"), "hunter2" in page) == (True, 3, False)
+    assert ("3 jobs match" in page, page.count(": -1111"), "hunter2" in page) == (True, 3, False)
     assert "Fork all…" in page
     assert "1 job matches" in board.page("jobs", q="tenant:asleep step:approved step_state:open")
     assert "No job matches" in board.page("jobs", q="step:Amount result:password=h*")
