@@ -8,7 +8,6 @@ from typing import Any
 from celery import _state
 from celery.app import trace
 from celery.worker import request as worker_request
-from celery.worker import state as worker_state
 from kombu import pools
 
 
@@ -46,11 +45,6 @@ def announce_revoked(request: Any, signal_number: int | None = None) -> None:
 def context_of(request: Any) -> Any:
     """Return a worker's request as backends take it."""
     return request._context
-
-
-def forget_request(request: Any) -> None:
-    """Remove a request from the worker's lists."""
-    worker_state.task_ready(request)
 
 
 def result_meta(backend: Any, result: Any, state: str, traceback: Any, request: Any) -> dict[str, Any]:

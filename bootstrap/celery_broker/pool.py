@@ -172,8 +172,6 @@ class Delivery:
                 raise Discard from None
             request.on_timeout(soft=False, timeout=context.timeout_s)
             raise exceptions.TimeLimitExceeded(context.timeout_s).with_traceback(stop.__traceback__) from None
-        finally:
-            internals.forget_request(request)
         return self._outcome()
 
     def apply_async(self, trace: Any, args: Any, *, accept_callback: Any, timeout_callback: Any, callback: Any,
@@ -185,10 +183,11 @@ class Delivery:
             interrupt(exceptions.SoftTimeLimitExceeded)
             timeout_callback(True, soft_s)  # noqa: FBT003 - as Celery's pool calls it
 
+        name, task_id, context, *_encoded = args
         accept_callback(os.getpid(), time.monotonic())
         try:
             with raising([(soft_s, exceed)] if soft_s else ()):
-                has_failed, value, _ = outcome = trace(*args)
+                has_failed, value, _ = outcome = trace(name, task_id, context, self.request.message.payload, None, None)
         except Exception as error:  # noqa: BLE001 - from outside the task's body; Celery records it
             self._error = error
             error_callback(ExceptionInfo())

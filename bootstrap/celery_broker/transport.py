@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 import time
 from collections import deque
+from contextlib import suppress
 from typing import Any, ClassVar, Final
 
 import kombu
+import msgpack
 from kombu.serialization import dumps, registry
 from kombu.transport import virtual
 from kombu.utils import json as kombu_json
@@ -19,6 +21,7 @@ from callboard.celery_broker.queue_lists import QueueLists
 from callboard.connections import default_queue
 from callboard.core.celery_broker.catalog import Binding, read_bindings
 from callboard.core.celery_broker.messages import Message
+from callboard.core.codec import SMALL
 from callboard.core.errors import InvalidArgument, StoreUnavailable
 from callboard.version import VERSION
 
@@ -30,6 +33,9 @@ _replies: Final[dict[str, deque[dict[str, Any]]]] = {}
 def from_kombu(body: str | bytes, content_type: str, content_encoding: str, headers: dict[str, Any],
                properties: dict[str, Any]) -> Message:
     """Return a message to store. Headers and properties may have the types that kombu's Redis transport takes."""
+    with suppress(TypeError, ValueError, OverflowError):  # a quicker copy, if all is plain data
+        return Message(str_to_bytes(body), content_type, content_encoding,
+                       *msgpack.unpackb(msgpack.Packer(**SMALL).pack([headers, properties]), max_bin_len=0))
     text = kombu_json.dumps([headers, properties])
     headers, properties = json.loads(text)
     for name in headers.keys() & {"argsrepr", "kwargsrepr"} if "\\ud" in text else ():  # msgpack refuses surrogates
