@@ -152,6 +152,8 @@ class Backend(KeyValueStoreBackend):
     def wait_for_pending(self, result: Any, *, callback: Any = None, propagate: bool = True, **options: Any) -> Any:
         """Wait for one task, and return its result or raise its error."""
         ((_, meta),) = self.get_many([result.id], **options)
+        if meta["status"] in states.PROPAGATE_STATES and (raise_parents_error := options.get("on_interval")):
+            raise_parents_error()  # as on Redis, where the failure of a chord's task arrives before its ChordError
         cache_result(result, meta)
         return result.maybe_throw(propagate=propagate, callback=callback)
 
