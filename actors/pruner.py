@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import DISPATCHER
 from callboard.actors.inboxes import InboxSweep
+from callboard.core.celery_broker.results import sweep_results
 from callboard.core.durable import approvals
 from callboard.core.durable.refusals import refused_among
 from callboard.core.durable.state_expiry import ASK_CURSOR, expire_states
@@ -215,6 +216,7 @@ class Pruner:
         self._scan = PruneScan()
         self._watch = StoreWatch(parts)
         self._aged = AgedEntries(parts)
+        self._celery_results = SweepPacer(parts, CHECK_S)
 
     def prune(self, epoch: Epoch) -> float:
         """Prune one batch, and return the seconds until the next. Raises like `LeaderStore.prune`."""
@@ -232,6 +234,7 @@ class Pruner:
         return min(self._parts.config.prune_s, retention_s / 2, jobs_s,
                    self._expire_states(epoch, cursor, found.now_ms), self._large.remove(epoch, retention_s),
                    self._tags.remove(epoch, retention_s) if tags_due else math.inf,
+                   self._celery_results.run(partial(sweep_results, store, epoch)),
                    self._inbox_pacer.run(partial(self._inboxes.check, epoch)),
                    self._approvals.run(partial(self._sweep_approvals, epoch)))
 

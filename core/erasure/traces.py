@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.celery_broker.revoked import REVOKED
 from callboard.core.cluster.broadcasts import MESSAGE
 from callboard.core.durable import approvals
 from callboard.core.durable.events import waiter_of
@@ -11,7 +12,18 @@ from callboard.core.erasure.entries import PAGE, all_entries, rewrite_entries
 from callboard.core.execution import large_results
 from callboard.core.execution.large_results import LARGE, files_of, kept_in
 from callboard.core.kv.compare_and_set import move_guard
-from callboard.core.kv.kinds import AWAITS, CAUSES, EVENT, REFUSED, REPLACING, SAGA, UNDO, WAKES
+from callboard.core.kv.kinds import (
+    AWAITS,
+    CAUSES,
+    CELERY_CHORD,
+    CELERY_RESULT,
+    EVENT,
+    REFUSED,
+    REPLACING,
+    SAGA,
+    UNDO,
+    WAKES,
+)
 from callboard.core.kv.values import ByIds, Change, Drop, Sweep
 from callboard.core.leader.wakeups import Seen, is_on_its_way, wake_up
 from callboard.core.limits.serial import KEPT
@@ -106,6 +118,9 @@ class Traces:
             store.apply_changes([Change([*(Drop(RESULT, job_id) for job_id in part if is_member(job_id)),
                                          *(Drop(PLAN, entry.id) for entry in plans),
                                          *(Sweep(RESULT, entry.id + MEMBER, prefix=True) for entry in plans)])])
+        for part in in_parts(ids, PAGE):
+            store.apply_changes([Change([Drop(kind, job_id) for job_id in part for kind in (CELERY_RESULT, REVOKED)])])
+        rewrite_entries(store, CELERY_CHORD, lambda one: None if one.id.partition(" ")[2] in self._ids else one.data)
         rewrite_entries(store, REQUEST, lambda one: None if _text(one) in self._ids else one.data)
 
     def _erase_large_results(self) -> None:

@@ -1,0 +1,100 @@
+"""The entries of Celery's backend, revocations and beat, on each store."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+from customerkit import entries
+
+from callboard.actors.pruner import Pruner
+from callboard.core.celery_broker import beat, catalog, results, revoked
+from callboard.core.celery_broker.messages import Message
+from callboard.core.config import NodeConfig
+from callboard.core.erasure.customer import Customer
+from callboard.core.erasure.run import Erasure
+from callboard.core.errors import Conflict
+
+
+def message(task_id, **headers):
+    return Message(b"[[], {}, null]", "application/json", "utf-8", {"task": "t", "id": task_id, **headers}, {})
+
+
+def job(task_id):
+    return catalog.job_of("q", message(task_id), catalog.TaskOptions())
+
+
+def test_a_success_stays_until_it_expires(rig):
+    for data, is_final in ((b"started", False), (b"success", True), (b"lost", False)):
+        results.write_result(rig.store, "a", data, 600, is_final=is_final)
+    assert results.read_results(rig.store, ["a", "b"]) == {"a": b"success"}
+    rig.clock.advance(601)
+    assert results.read_results(rig.store, ["a"]) == {}
+    results.write_result(rig.store, "a", b"again", 600)
+    assert results.read_results(rig.store, ["a"]) == {"a": b"again"}
+
+
+def test_the_leader_deletes_only_what_has_expired(rig):
+    store = rig.store
+    pruner = Pruner(SimpleNamespace(store=store, clock=rig.clock, config=NodeConfig("n", ()), emit=lambda *_, **__: 0))
+    for key, ttl_s in (("short", 60), ("long", 6_000), ("ever", None)):
+        results.write_result(store, key, b"x", ttl_s)
+    results.add_part(store, "group", "a", b"x")
+    revoked.revoke(store, ["a"])
+    for after_s, left in ((600, {"long", "ever", "group", "group a", "a"}), (31 * 86_400, {"ever"})):
+        rig.clock.advance(after_s)
+        pruner.prune(rig.epoch)
+        assert {one.id for kind, found in entries(store).items() if "celery" in kind for one in found} == left
+
+
+def test_a_chord_counts_each_task_once(rig):
+    store = rig.store
+    assert not results.add_part(store, "g", "a", b"failed").is_complete, "its size is not known yet"
+    results.update_chord(store, "g", lambda chord: chord._replace(size=2))
+    other = results.add_part(store, "g2", "b", b"other")
+    assert not results.add_part(store, "g", "a", b"a").is_complete
+    chord = results.add_part(store, "g", "b", b"b")
+    assert chord.is_complete
+    assert sorted(results.read_parts(store, "g", chord)) == [b"a", b"b"]
+    results.delete_chord(store, "g")
+    assert results.read_parts(store, "g", chord) is None
+    assert not results.add_part(store, "g", "b", b"b").is_complete
+    assert results.read_parts(store, "g2", other) == [b"other"]
+
+
+def test_revocations_go_by_id_or_stamp_for_three_hours(rig):
+    known = revoked.Revoked()
+    known.refresh(rig.store)
+    revoked.revoke(rig.store, ["a", *revoked.stamp_keys({"order": [1, 2]})])
+    known.refresh(rig.store)
+    messages = [message("a"), message("b", stamps={"order": 2}), message("b", stamps={"order": 3, "user": 2})]
+    assert [one in known for one in messages] == [True, True, False]
+    rig.clock.advance(3 * 3_600 + 1)
+    known.refresh(rig.store)
+    assert not any(one in known for one in messages)
+
+
+def test_a_beat_that_has_lost_its_lease_sends_nothing(rig):
+    store = rig.store
+    old = beat.acquire(store, "shop", "n1", 600)
+    assert old.write(store, [old.tick("daily", 1)], [job("first")])
+    assert beat.acquire(store, "shop", "n2", 600) is None
+    assert beat.acquire(store, "other app", "n2", 600) is not None
+    rig.clock.advance(601)
+    new = beat.acquire(store, "shop", "n2", 600)
+    assert not old.renew(store, 600)
+    assert not old.write(store, [old.tick("daily", 2)], [job("second")])
+    with pytest.raises(Conflict):
+        new.write(store, [new.tick("daily", 3)], [job("first")])
+    assert (new.read_ticks(store), store.job("second")) == ({new.tick_id("daily"): 1}, None)
+
+
+def test_an_erasure_of_a_task_takes_its_result_and_leaves_others(rig):
+    store = rig.store
+    for task_id in ("gone", "stays"):
+        store.push([job(task_id)])
+        results.write_result(store, task_id, b"x", None)
+        chord = results.add_part(store, "g", task_id, task_id.encode())
+    Erasure(store, Customer(tag="gone")).run(lambda _: None, 1)
+    assert results.read_results(store, ["gone", "stays"]) == {"stays": b"x"}
+    assert results.read_parts(store, "g", chord) == [b"stays"]
