@@ -181,7 +181,8 @@ class Commands:
         for job, message in self._in_states(JobState.DELAYED, JobState.WAITING, JobState.RUNNING):
             if not keys.isdisjoint(revoked.keys_of(message)):
                 self._cancel(job, message, terminate=terminate)
-        return _same({"ok": f"headers {stamps} flagged as revoked"})
+        how = "revoked" if terminate else "flagged as revoked, but not terminated"
+        return _same({"ok": f"headers {stamps} {how}"})
 
     def rate_limit(self, task_name: str, rate_limit: Any, **_: Any) -> Reply:
         """Change a task's rate limit until a node starts."""

@@ -87,6 +87,8 @@ def test_eta_and_expiry(shop):
 def test_a_failed_task_is_on_the_failed_list_and_a_retry_completes_its_chord(shop):
     body = shop("chord([read.si('input').set(task_id='reader'), add.si(1, 1)], note.s())()")
     assert shop.outcome(body) == "ChordError"
+    with pytest.raises(Raised, match=r"^FileNotFoundError"):
+        shop(f"chord([read.si('input').set(countdown=0.1), now.si()], note.s())().get({WAIT_S}, interval={WAIT_S})")
     job = shop.wait_state("reader", "failed")
     assert job.error_kind == "FileNotFoundError"
     assert "broker_app.py" in job.traceback
