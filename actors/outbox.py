@@ -30,6 +30,8 @@ GATHER_S = 0.02
 """Maximum batching delay of outcomes that unblock nothing, while the pool has enough work."""
 SHARED_GATHER_S = 0.1
 """The same while steps queue for their node's commits, which each store call of the node delays."""
+CAREFUL_GATHER_S = 0.005
+"""The same for at-most-once jobs. It is short, as a crash puts them on the failed list."""
 RETRY_S = (0.05, 2.0)
 """Initial and maximum backoff before a failed batch is resent."""
 

@@ -66,7 +66,8 @@ class IoLoop:
     def call(self, function: Callable[[], None]) -> None:
         """Schedule a call in the I/O thread. Any thread may use this."""
         self._calls.append(function)
-        self._waker.notify()
+        if not self.here:  # the loop checks for calls before it waits
+            self._waker.notify()
 
     def later(self, due_s: float, function: Callable[[], None]) -> Timer:
         """Schedule a call at a time of the clock's `boot_s`."""
