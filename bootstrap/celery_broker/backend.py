@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import os
 import threading
 import time
 from contextlib import closing, suppress
@@ -45,7 +44,6 @@ class Backend(KeyValueStoreBackend):
     """Results and chords in the store of `callboard.connect()`."""
 
     supports_autoexpire = supports_native_join = supports_result_compression = True
-    _opened: tuple[int, JobStore] | None = None
 
     def __init__(self, *args: Any, url: str | None = None, **options: Any) -> None:
         """Check the address. The store is opened on first use."""
@@ -55,9 +53,7 @@ class Backend(KeyValueStoreBackend):
     @property
     def store(self) -> JobStore:
         """This process's store."""
-        if self._opened is None or self._opened[0] != os.getpid():
-            self._opened = os.getpid(), default_queue().store
-        return self._opened[1]
+        return default_queue().store
 
     def _write(self, write: Callable[[JobStore], T]) -> T:
         """Repeat an idempotent write through a short outage, and for as long as other writers win."""

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from celery import exceptions, signals, states
 from celery.app.trace import LOG_RECEIVED
+from celery.backends.base import DisabledBackend
 from celery.utils.imports import qualname, symbol_by_name
 from celery.utils.log import get_logger
 from kombu.serialization import prepare_accept_content
@@ -65,7 +66,10 @@ class Process:
         with self._lock:
             now_s = time.time()
             if is_exact or not message.sent_s < self._read_s <= now_s < self._read_s + _REVOKED_TTL_S:
-                with_retries(lambda: self._revoked.refresh(self.publisher.store), float("inf"))
+                try:
+                    self._revoked.refresh(self.publisher.store)
+                except StoreUnavailable as error:  # it runs, as on a worker that has lost its broker
+                    _LOG.warning("Task %s may have been revoked, which can't be read now: %s", message.task_id, error)
                 self._read_s = now_s
             return message in self._revoked
 
@@ -98,8 +102,10 @@ class TaskJob(Job, abstract=True):
     def failed(self, error: Exception) -> None:
         """Tell Celery of an end that the task's own process could not report."""
         kind = getattr(error, "kind", "")
-        if kind in (*_TIMED_OUT, *_LOST):
-            delivery = Delivery(self, message := self._message(self.context))
+        if kind not in (*_TIMED_OUT, *_LOST):
+            return
+        delivery = Delivery(self, message := self._message(self.context))
+        with sending_as(f"{self.context.job_id} {message.delivery_tag} failed"):
             if kind in _TIMED_OUT:
                 delivery.request.on_timeout(soft=False, timeout=self.task_options.timeout_s(message))
             else:
@@ -200,8 +206,9 @@ class Delivery:
     def report_lost(self, cause: Exception) -> None:
         """Report that the task's process died. If that was after its success, only its chord may not know."""
         request, backend = self.request, self._job.task.backend
-        if isinstance(backend, Backend) and (meta := backend.get_task_meta(request.id))["status"] == states.SUCCESS:
-            if request.chord:
+        meta = {} if isinstance(backend, DisabledBackend) else backend.get_task_meta(request.id)
+        if meta.get("status") == states.SUCCESS:
+            if request.chord and isinstance(backend, Backend):  # others may count it twice
                 backend.on_chord_part_return(internals.context_of(request), states.SUCCESS, meta["result"])
             return
         try:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
+import sys
 from typing import Final
 
 from celery import signals
@@ -62,6 +64,9 @@ def start_process() -> None:
     """Prepare a worker process as Celery's pool does."""
     _define_jobs()
     internals.reset_after_fork(_app)
+    for handler in (*logging.root.handlers, *logging.getLogger("celery.task").handlers):
+        if isinstance(handler, logging.StreamHandler) and handler.stream is sys.__stderr__:
+            handler.setStream(sys.stderr)  # which knows the job that a line belongs to
     _app.loader.init_worker_process()
     signals.worker_process_init.send(sender=_worker.hostname)
     for task in _app.tasks.values():

@@ -136,7 +136,8 @@ class Masks(NamedTuple):
 
     def _mask_message(self, job: str, arguments: dict[str, Any], names: Any) -> bool:
         """Mask a task of the package celery. Of its message, only what can't repeat the arguments stays."""
-        arguments["celery"] = summary(arguments["celery"])
+        if shown := summary(arguments.pop("celery")):
+            arguments["celery"] = shown
         call = arguments.get("preview") or arguments
         if isinstance(call, dict):
             self._mask_args(job, call.get("args"), names)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from celery import Celery, signals
 from celery.exceptions import Reject, SoftTimeLimitExceeded
+from celery.utils.log import get_task_logger
 from kombu import Exchange, Queue
 
 app = Celery("shop")
@@ -61,7 +62,8 @@ def request(self, name):
 
 @app.task(name="sign_in", bind=True, autoretry_for=(OSError,))
 def sign_in(_self, user, password, token=None):
-    return [user, password, token]
+    get_task_logger(__name__).warning("%s signs in", user)
+    return password == token
 
 
 @app.task(name="flaky", bind=True)

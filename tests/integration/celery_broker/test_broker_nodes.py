@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import signal
 
+import httpx
 import pytest
 from brokerkit import WAIT_S, Project, Raised
 from kit import eventually
@@ -142,6 +143,21 @@ def test_a_payload_key_encrypts_messages_results_and_chords(shop):
     with shop.worker():
         assert shop("outcome(chord([add.si('can', 'ary'), add.si('canary', '')], add.s([]))())") == ["canary"] * 2
         assert not any(b"canary" in file.read_bytes() for file in shop.folder.glob("callboard.db*"))
+
+
+def test_the_dashboard_masks_arguments_and_finds_retries(shop):
+    shop.env["CALLBOARD_WEB_ADDRESS"] = "127.0.0.1:0"
+    with shop.worker("--web") as node, httpx.Client(base_url=node.wait_event("node.web")["url"], trust_env=False,
+                                                    follow_redirects=True, timeout=WAIT_S) as http:
+        for options in ("", "serializer='pickle'"):
+            task_id = shop(f"sign_in.apply_async(['lovelace', 'canary'], dict(token='canary'), {options})")
+            shop.outcome(task_id)
+            page = http.get("job", params={"id": task_id}).text
+            assert "lovelace" in page
+            assert "canary" not in page
+        assert shop.outcome(task_id := shop("flaky.delay(2)")) == 2
+        page = http.get("jobs", params={"q": f"tag:{task_id}"}).text
+        assert "3 jobs match" in page
 
 
 def test_what_would_lose_work_is_refused_by_name(shop):

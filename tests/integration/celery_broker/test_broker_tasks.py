@@ -66,6 +66,11 @@ def test_retries_are_found_by_the_tasks_id(shop):
     assert indexed == [job.id for job in shop.queue.jobs(tag=task_id)], "a large store is searched by the index"
 
 
+def test_a_tasks_log_is_its_jobs_output(shop):
+    task_id = shop("sign_in.delay('ada', 'x')")
+    assert "ada signs in" in shop.node_process.wait_event("job.output", job=task_id)["line"]
+
+
 def test_a_reused_id_runs_again_and_any_text_is_an_id(shop):
     shop("[note.apply_async(['reused'], task_id='my id ~ü' * 40) for _ in 'ab']")
     shop.wait_line("reused", 2)
