@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import kombu
 import pytest
 from celery import signals
-from celery.contrib.testing import manager, worker
+from celery.contrib.testing import worker
 from celery.worker import state
 from celery.worker.request import Request
 from t.integration.tasks import get_redis_connection
@@ -51,7 +51,6 @@ def _node(app: Any, **_: Any) -> Generator[SimpleNamespace]:
 
 
 worker.start_worker = _node
-manager.Manager.wait_until_idle = lambda _: None  # it purges the queue, and waits for a second after each test
 
 
 def _reason(node_id: str) -> str | None:
