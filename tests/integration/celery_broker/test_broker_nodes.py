@@ -155,7 +155,8 @@ def test_the_dashboard_masks_arguments_and_finds_retries(shop):
             page = http.get("job", params={"id": task_id}).text
             assert "lovelace" in page
             assert "canary" not in page
-        assert shop.outcome(task_id := shop("flaky.delay(2)")) == 2
+        task_id = shop("flaky.delay(2)")
+        assert shop.outcome(task_id) == 2
         page = http.get("jobs", params={"q": f"tag:{task_id}"}).text
         assert "3 jobs match" in page
 
