@@ -78,9 +78,10 @@ def helper():
 
 @limited
 def ask(how):
-    print(how, file=helper().stdin)
     if how == "before_reply" and is_first():
+        print("stale", file=helper().stdin)
         time.sleep(600)
+    print(how, file=helper().stdin)
     reply = helper().stdout.readline().strip()
     if how == "after_reply" and is_first():
         time.sleep(600)
