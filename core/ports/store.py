@@ -112,9 +112,8 @@ class LeaderStore(Protocol):
         """Read live sessions, what they hold, and how much is ready, each queue counted up to ready_limit.
 
         A leader that caches sessions (`core/leader/session_cache.py`) passes the number of its last `survey` or `poll`
-        as
-        `known`, or 0. The store may then return only the sessions that changed since, ignoring heartbeat counters. If
-        it can't continue from that number, it returns all.
+        as `known`, or 0. The store may then return only the sessions that changed since, ignoring heartbeat counters.
+        If it can't continue from that number, it returns all.
         """
         ...
 
@@ -139,11 +138,10 @@ class LeaderStore(Protocol):
         waited notify it at once.
 
         Such a plan may set direct-dispatch rules (`dispatch_rules`), which replace the previous ones. They end when the
-        wait
-        does: on a notification, an assignment or a new epoch. None is set while a job waits to run alone. A pushed
-        job that `core.leader.direct_dispatch.may_dispatch` follows its queue's rule, with a new token of this
-        epoch, only if `assign` would give the job to that pool, the pool holds fewer than `most` jobs, the queue has no
-        ready job, and the node sends heartbeats (`core.leader.direct_dispatch.beats`) and is listening (see
+        wait does: on a notification, an assignment or a new epoch. None is set while a job waits to run alone. A pushed
+        job that `core.leader.direct_dispatch.may_dispatch` follows its queue's rule, with a new token of this epoch,
+        only if `assign` would give the job to that pool, the pool holds fewer than `most` jobs, the queue has no ready
+        job, and the node sends heartbeats (`core.leader.direct_dispatch.beats`) and is listening (see
         `subscribe_dispatch`).
 
         A plan's `changes` are applied first, as by `apply_changes`. Such a plan neither begins nor ends a wait, keeps
