@@ -55,7 +55,8 @@ callboard's default executor. DBOS polls its two queues every 10 ms, and its wai
 callboard's give up the slot, except for a [short child](../docs/sagas.md#child-jobs)."""
 _ADMISSION_TEXT = """\
 Two baselines show what keys and tenants cost at least. *No admission* runs plain jobs, but assigns no more at a time
-than 100 keys or the tenants' [window](../docs/limits.md#multi-tenant-fairness) allow. *Bare admission* runs the real
+than 100 keys or the tenants' [window](../docs/limits-reference.md#shares-of-tenants) allow.
+*Bare admission* runs the real
 jobs under the same caps, with a leader that only makes them ready, without fencing, fairness or a record."""
 _BYTES = (("bytes", 0),)
 _BYTES_HEAD = ["", "bytes of a waiting job"]
@@ -89,7 +90,8 @@ The same app and Celery version on Celery's prefork worker and on [a node](../do
 and its defaults, without results. One Redis, which syncs each second, is broker or store. One process sends 4,000 empty
 tasks, and then the worker drains them. CPU includes the server's."""),
     ("keys", "A limit beside slots", ["store", "20 slots, jobs/s", "a limit of 20, jobs/s", "ratio"], """\
-Two nodes run jobs of 80 ms: in turns on 20 slots, and under a [limit key](../docs/limits.md#brief-jobs) that lets 20
+Two nodes run jobs of 80 ms: in turns on 20 slots, and under a
+[limit key](../docs/limits-reference.md#brief-jobs) that lets 20
 run. At a ratio of 1, the limit is fully used."""),
     ("sleepers", "Jobs that sleep", SLEEPERS_HEAD, """\
 One node with its defaults, first with 50 sleeping durable jobs and then with many. CPU is that of the node's own

@@ -17,7 +17,7 @@ HERE = Path(__file__).parent
 
 def jobs_page() -> str:
     """The page as it is written, with its table of options as it is now."""
-    text = (HERE / "jobs.md").read_text()
+    text = (HERE / "jobs-reference.md").read_text()
     start = text.index(OPTIONS_HEAD)
     return text[:start] + options_table() + text[text.index("\n\n", start) + 1:]
 
@@ -33,7 +33,7 @@ def example_container() -> str:
     return container(["--app", "myapp.jobs", "--queue", "default:4"], wheels=False)
 
 
-PAGES = {"jobs.md": jobs_page, "reference.md": reference_page, "internals/lifecycle.md": document,
+PAGES = {"jobs-reference.md": jobs_page, "reference.md": reference_page, "internals/lifecycle.md": document,
          "../examples/deployment/callboard.service": example_unit,
          "../examples/deployment/Containerfile": example_container}
 

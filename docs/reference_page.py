@@ -199,7 +199,7 @@ variables and files say. If the server can't be reached, it raises an error, but
 pushes try again |
 | `callboard.driver()`, `driver(queue="emails")` | the same as `connect()`, `connect(queue="emails")` |
 | `callboard.driver("database")`, `"redis"`, `"memory"` | the queue that the `QUEUE_*` variables above describe |
-| the [options](jobs.md#options) `delay`, `eta` and `at`; `--in`, `--eta` and `--at` of \
+| the [options](jobs-reference.md#options) `delay`, `eta` and `at`; `--in`, `--eta` and `--at` of \
 `callboard push` | `later` |
 
 `callboard.Client` is not a queue: it [runs admin commands and queries nodes](operating.md#operate-from-a-program).

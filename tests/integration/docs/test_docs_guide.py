@@ -30,7 +30,8 @@ pytestmark = pytest.mark.slow
 
 WITH_SERVERS = {"frameworks.md", "durable.md"}  # test_web_frameworks.py and test_docs_durable_functions.py do it
 WITH_SERVERS |= {"sagas.md", "durable-reference.md"}  # they go on from durable.md
-WITH_SERVERS |= {"http.md", "agents.md", "testing-agents.md"}  # test_httpapi_clients.py, test_agents.py
+WITH_SERVERS |= {"http.md", "http-reference.md"}  # test_httpapi_clients.py
+WITH_SERVERS |= {"agents.md", "testing-agents.md"}  # test_agents.py
 PAGES = ["../README.md", *sorted({path.name for path in MANUAL.glob("*.md")} - WITH_SERVERS)]
 PAGES = [name for name in PAGES if not (ROOT / "tests/integration/docs" / f"test_docs_{name[:-3]}.py").exists()]
 """A page with a test file of its own, such as the tutorial, is left to that."""

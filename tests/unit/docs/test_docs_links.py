@@ -65,7 +65,7 @@ def rows(text: str) -> list[list[str]]:
 
 
 def test_each_promise_has_its_tests_in_the_internals():
-    checks = (ROOT / "docs" / "security.md").read_text().partition("## What callboard checks")[2]
+    checks = (ROOT / "docs" / "security-reference.md").read_text().partition("## What callboard checks")[2]
     promised = rows((ROOT / "docs" / "guarantees.md").read_text()) + rows(checks)
     tested = rows((ROOT / "docs" / "internals" / "promises.md").read_text())
     assert promised

@@ -78,7 +78,8 @@ def test_invalid_schema_is_refused(schema: str):
 
 def test_the_manuals_rights_cover_the_tables_of_later_migrations(url: str):
     """Its SQL is run by the tables' owner, on those of an older version."""
-    manual = re.search(r"```sql\n(CREATE ROLE .*?)```", (ROOT / "docs" / "stores.md").read_text(), re.DOTALL)
+    page = (ROOT / "docs" / "stores-reference.md").read_text()
+    manual = re.search(r"```sql\n(CREATE ROLE .*?)```", page, re.DOTALL)
     at, role = urlsplit(url), f"worker_{urlsplit(url).path[-12:]}"
     load("postgresql", url)
     edit(url, *manual[1].replace("worker", role).replace("'...'", "'few-rights'").split(";\n")[:-1])

@@ -1,0 +1,18 @@
+"""The manual's tables of warnings have the codes that the source gives to jobs, and no others."""
+
+from __future__ import annotations
+
+import re
+
+from kit import ROOT
+
+from callboard.core.durable.events import REUSED
+
+GIVEN = re.compile(r'(?:(?:warn|add_warning|JobWarning)\(\s*|"job\.warning", \{"code": )"([a-z_]+)",')
+LISTED = re.compile(r"\| `([a-z_]+)`(?:,| \|)")
+
+
+def test_the_page_lists_exactly_the_warnings_of_the_source():
+    sources = [path for part in ("core", "actors", "backends", "bootstrap") for path in (ROOT / part).rglob("*.py")]
+    given = {REUSED, *(code for path in sources for code in GIVEN.findall(path.read_text()))}
+    assert set(LISTED.findall((ROOT / "docs" / "warnings.md").read_text())) == given
