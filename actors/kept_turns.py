@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.core.durable.dependents import marked
+from callboard.core.durable.ending import Mark, Role
 from callboard.core.durable.sagas import check_now, waiting_for_turns
-from callboard.core.execution.ending import Mark, Role
 from callboard.core.limits.serial import KEPT
 from callboard.core.limits.wait_lists import serial_key, serial_of_list
 from callboard.core.records import JobState, LimitedRow

@@ -12,6 +12,7 @@ from callboard.actors.inboxes import InboxSweep
 from callboard.core.celery_broker.results import sweep_results
 from callboard.core.durable import approvals
 from callboard.core.durable.refusals import refused_among
+from callboard.core.durable.refused_jobs import ASK_REFUSED
 from callboard.core.durable.state_expiry import ASK_CURSOR, expire_states
 from callboard.core.errors import QueueError, in_words
 from callboard.core.execution import large_results
@@ -21,7 +22,6 @@ from callboard.core.kv.kinds import KINDS
 from callboard.core.kv.values import Change, Sweep
 from callboard.core.leader import batch_size
 from callboard.core.leader.check_budget import SweepBudget
-from callboard.core.monitoring.refused_jobs import ASK_REFUSED
 from callboard.core.monitoring.store_health import ASK_LAG, health_with, lag_change
 from callboard.core.storage import tags
 from callboard.core.storage.prune_scan import PruneScan, Spared

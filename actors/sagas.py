@@ -1,18 +1,17 @@
-"""The leader's store I/O for the ends of sagas. `core/execution/ending.py` makes the decisions."""
+"""The leader's store I/O for the ends of sagas. `core/durable/ending.py` makes the decisions."""
 
 from __future__ import annotations
 
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.durable import sagas
+from callboard.core.durable import ending, sagas
 from callboard.core.durable.dependents import dependents_among, drop_dependent, drop_mark, put_dependent, put_mark
+from callboard.core.durable.ending import Dependent, Mark, Phase, Role
 from callboard.core.durable.events import Call, put_call
 from callboard.core.durable.refusals import end_refusal
 from callboard.core.durable.sagas import read_due
 from callboard.core.errors import CodecError, Conflict, QueueFull
-from callboard.core.execution import ending
-from callboard.core.execution.ending import Dependent, Mark, Phase, Role
 from callboard.core.execution.run_entries import RETURNED, SAGA_CHECK_MS, put_saga, undone_id
 from callboard.core.kv.kinds import DATA, SAGA, STEP, UNDO
 from callboard.core.kv.values import NUMBER_MAX, Change, Drop, Expect, InList, Move, Put, Sweep
@@ -28,8 +27,8 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.actors.kept_turns import KeptTurns
+    from callboard.core.durable.ending import Decision
     from callboard.core.durable.sagas import Saga
-    from callboard.core.execution.ending import Decision
     from callboard.core.kv.store import KvStore
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, FlowMove, FlowRow

@@ -1,4 +1,4 @@
-"""The leader's store I/O for waking jobs. `core/leader/wakeups.py` makes the decisions. Store errors propagate."""
+"""The leader's store I/O for waking jobs. `core/durable/wakeups.py` makes the decisions. Store errors propagate."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 from callboard.core.durable.children import parents_of
 from callboard.core.durable.events import Awaited, Call, WaitKind, call_in, put_awaits, waiter_of
+from callboard.core.durable.sleepers import is_asleep
+from callboard.core.durable.wakeups import Seen, after_call, called, calls_for_parents, only_with, stays, wake_up
 from callboard.core.kv.kinds import AWAITS, WAKES
 from callboard.core.kv.values import Change, Drop, InList
 from callboard.core.leader.round_writes import RoundWrite
-from callboard.core.leader.wakeups import Seen, after_call, called, calls_for_parents, only_with, stays, wake_up
 from callboard.core.limits.stored_admission import holds_of
-from callboard.core.monitoring.sleepers import is_asleep
 from callboard.core.records import JobState
 from callboard.core.storage.job_states import in_parts, states_of
 from callboard.core.workflows.plan import Root

@@ -15,10 +15,10 @@ from callboard.actors.wakeups import waiters, wake, with_parents
 from callboard.core.durable.children import parents_of
 from callboard.core.durable.refusals import with_refused_as_waiting
 from callboard.core.durable.sagas import check_parked, checks_now
+from callboard.core.durable.wakeups import early_calls
 from callboard.core.leader.check_budget import CheckBudget
 from callboard.core.leader.deferred_acks import DEFER_MS, may_defer
 from callboard.core.leader.round_writes import RoundWrite
-from callboard.core.leader.wakeups import early_calls
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import FlowEnd, JobState
 from callboard.core.storage.change_feed import LIMITED

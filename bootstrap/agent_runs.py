@@ -15,17 +15,17 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, Protocol
 
-from callboard.backends.executors.durable.job_steps import steps_of_run
-from callboard.backends.executors.durable.job_waits import wait_remedy
-from callboard.backends.executors.durable.run_state import current_step
-from callboard.backends.executors.durable.tool_context import tracker_of
+from callboard.backends.durable.job_steps import steps_of_run
+from callboard.backends.durable.job_waits import wait_remedy
+from callboard.backends.durable.run_state import current_step
+from callboard.backends.durable.tool_context import tracker_of
 from callboard.core.checks import from_now
 from callboard.core.durable.approvals import Prompt
+from callboard.core.durable.memory import FIRST_ID, PROMPT
+from callboard.core.durable.steps import OURS
 from callboard.core.errors import PayloadTooLarge, Unserialisable
 from callboard.core.execution.error_groups import parts_of
-from callboard.core.execution.memory import FIRST_ID, PROMPT
 from callboard.core.execution.retry_advice import allow_retry_of_account_error, attach_advice
-from callboard.core.execution.steps import OURS
 from callboard.core.job import current_job
 from callboard.core.monitoring.previews import preview_arguments
 from callboard.core.text.printable import printable, storable

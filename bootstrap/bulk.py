@@ -14,8 +14,8 @@ from callboard.core.durable import restarts
 from callboard.core.durable.inbox import box_in, reader_id
 from callboard.core.durable.refusals import refused_among
 from callboard.core.durable.restarts import StoredJob, digest_of, job_of
+from callboard.core.durable.steps import step_name
 from callboard.core.errors import InvalidArgument, QueueError, Unavailable
-from callboard.core.execution.steps import step_name
 from callboard.core.lifecycle import LIVE
 from callboard.core.monitoring.changes import Changed, record
 from callboard.core.monitoring.job_filter import JobFilter

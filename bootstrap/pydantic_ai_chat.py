@@ -11,9 +11,9 @@ from pydantic_ai import ModelMessagesTypeAdapter, capture_run_messages
 from pydantic_ai import messages as ai
 from pydantic_core import to_json
 
-from callboard.backends.executors.durable.job_steps import steps_of_run
+from callboard.backends.durable.job_steps import steps_of_run
+from callboard.core.durable.steps import OURS
 from callboard.core.errors import InvalidArgument
-from callboard.core.execution.steps import OURS
 from callboard.core.job import current_job
 
 if TYPE_CHECKING:

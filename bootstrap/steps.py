@@ -55,7 +55,7 @@ def step(function: Any = None, /, **options: Any) -> Any:
             raise InvalidArgument(f"@callboard.step decorates a function, not {target!r}: give its options by name, "
                                   "and the step's name to job.step")
         if policy.in_transaction:
-            from callboard.backends.executors.durable.step_transactions import in_transaction  # noqa: PLC0415 - few have one
+            from callboard.backends.durable.step_transactions import in_transaction  # noqa: PLC0415 - few have one
 
             target = in_transaction(target, options["transaction"])
         return with_policy(policy, target)

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
     from callboard.core.context import JobContext
     from callboard.core.definitions.hooks import Push
-    from callboard.core.execution.attempt_records import CallDetails
+    from callboard.core.durable.attempt_records import CallDetails
 
 __all__ = ["instrument"]
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from callboard.core.durable.dependents import awaited_by_end
 from callboard.core.durable.events import WaitKind
 from callboard.core.durable.sagas import undone_by
+from callboard.core.durable.sleepers import NAMED_MAX, Sleeper
 from callboard.core.errors import CodecError, QueueError
 from callboard.core.leader.stored_outliers import read_outliers
 from callboard.core.leader.unroutable import is_unroutable
@@ -21,7 +22,6 @@ from callboard.core.limits.stored_admission import job_with_turn
 from callboard.core.limits.wait_lists import about_of, key_of_list, serial_key, serial_of_list
 from callboard.core.limits.wait_reason import WaitingJob, describe_turn
 from callboard.core.monitoring.family import ChildView, describe_progress
-from callboard.core.monitoring.sleepers import NAMED_MAX, Sleeper
 from callboard.core.monitoring.waits import key_waits, read_keys
 from callboard.core.monitoring.why import WaitContext, why
 from callboard.core.records import JobState, UnroutableJobs

@@ -12,12 +12,12 @@ from callboard.backends.executors.ports import providers
 if TYPE_CHECKING:
     from callboard.backends.executors.ports import Additions, ChildWorkflows
     from callboard.core.context import JobContext
-    from callboard.core.execution.steps import FlowOfRun
+    from callboard.core.durable.steps import FlowOfRun
     from callboard.core.ports import JobStore
 
 _USED_BY_JOBS: Final = (
     "workflows.children", "core.durable.children", "core.durable.sagas",
-    *(f"backends.executors.durable.{name}" for name in (
+    *(f"backends.durable.{name}" for name in (
         "child_waits", "entity_state", "event_waits", "first_wait", "job_waits", "step_calls", "step_failures",
         "stream_writer")),
 )
@@ -46,7 +46,7 @@ def _preload() -> None:
     import_module("subprocess")  # steps follow the programs that they start
     if "asyncio" in sys.modules:
         import_module("concurrent.futures.thread")
-        for name in ("executors.durable.async_scheduler", "executors.durable.async_statements", "store_threads"):
+        for name in ("durable.async_scheduler", "interpreter.async_statements", "store_threads"):
             import_module(f"callboard.backends.{name}")
     open_for_forks()
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from datetime import datetime, timedelta
 
     from callboard.core.durable.events import Reply
-    from callboard.core.execution.steps import FlowOfRun, Steps
+    from callboard.core.durable.steps import FlowOfRun, Steps
     from callboard.core.execution.stop_signal import StopSignal
     from callboard.core.limits.key_spec import Tenant
     from callboard.core.records import Token

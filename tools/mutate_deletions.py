@@ -45,7 +45,7 @@ TARGETS = {
 """The names of the functions to mutate, by file."""
 TESTS = ["tests/unit/core/storage", "tests/unit/core/workflows", "tests/unit/backends/test_result_files.py",
          "tests/unit/bootstrap/test_bulk.py", "tests/unit/bootstrap/test_restarted_approvals.py",
-         "tests/unit/backends/executors/durable/test_inbox_waits.py", "tests/conformance"]
+         "tests/unit/backends/durable/test_inbox_waits.py", "tests/conformance"]
 SUBJECTS = re.compile(r"tests/unit|eras|retention|prune|purge|restarts|rerun|fork|inbox|recalls|tags|large|approvals|"
                       r"store_state\.py")
 SKIPPED_OPERATORS = ("string", "assignment", "number")

@@ -9,7 +9,7 @@ from contextvars import copy_context
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from callboard.backends.executors.process_state import in_loop, loop_suspended
+from callboard.backends.interpreter.process_state import in_loop, loop_suspended
 from callboard.core.errors import TimeLimitExceeded
 from callboard.core.job import job_here
 

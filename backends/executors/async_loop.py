@@ -17,7 +17,6 @@ from callboard.backends.executors.child_base import COMPLETED, NOT_STARTED, STAR
 from callboard.backends.executors.child_io import break_down
 from callboard.backends.executors.django_db import django_hook, uses_django
 from callboard.backends.executors.job_runner import Ending, Run, unjudged
-from callboard.backends.executors.process_state import running_loop, surroundings
 from callboard.backends.executors.shared_memory import (
     BLOCKER,
     FIRST_SLOT,
@@ -29,9 +28,10 @@ from callboard.backends.executors.shared_memory import (
     SLOT_WORDS,
     START,
 )
-from callboard.backends.executors.statements import interrupt_statements, limit_behind
-from callboard.backends.executors.thread_interrupt import Target
 from callboard.backends.executors.wire import ToChild
+from callboard.backends.interpreter.process_state import running_loop, surroundings
+from callboard.backends.interpreter.statements import interrupt_statements, limit_behind
+from callboard.backends.interpreter.thread_interrupt import Target
 from callboard.backends.system import SOFT_SIGNAL, WINDOWS, boot_ns, fence, waiting_for
 from callboard.core.errors import TimeLimitExceeded
 from callboard.core.execution.runs import SLOTS_MAX, EndKind
@@ -41,8 +41,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from contextvars import Context
 
-    from callboard.backends.executors.inherited_connections import Inherited
     from callboard.backends.executors.job_runner import Batch
+    from callboard.backends.interpreter.inherited_connections import Inherited
 
 
 class Slot:

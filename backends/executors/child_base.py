@@ -10,7 +10,6 @@ from collections import deque
 from itertools import count, repeat
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
-from callboard.backends.executors import process_state
 from callboard.backends.executors.aio import AsyncRunner
 from callboard.backends.executors.child_io import Channel, Output, lose_node
 from callboard.backends.executors.django_db import (
@@ -21,11 +20,12 @@ from callboard.backends.executors.django_db import (
 )
 from callboard.backends.executors.job_hooks import Around
 from callboard.backends.executors.job_runner import Batch, Ending, Runs, in_a_line, with_timeout_message
-from callboard.backends.executors.job_threads import follow_subprocesses, follow_threads
 from callboard.backends.executors.lifecycle_hooks import SLOT_VARIABLE, HookFailed, print_cause, start_child, stop_child
-from callboard.backends.executors.process_state import surroundings
 from callboard.backends.executors.shared_memory import CELL_MAX_BYTES, CELL_READS, CHECK, MASK, REVOKED, SharedState
 from callboard.backends.executors.wire import READ_BYTES, FrameReader, FromChild, ToChild, frame
+from callboard.backends.interpreter import process_state
+from callboard.backends.interpreter.job_threads import follow_subprocesses, follow_threads
+from callboard.backends.interpreter.process_state import surroundings
 from callboard.backends.system import DONT_WAIT, NS, at_fork, boot_ns, fence, readable
 from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import CodecError
@@ -39,8 +39,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from contextvars import Context
 
-    from callboard.backends.executors.inherited_connections import Inherited
     from callboard.backends.executors.job_runner import Run
+    from callboard.backends.interpreter.inherited_connections import Inherited
     from callboard.core.records import Token
 
 Queued: TypeAlias = "tuple[Batch, int, bytes]"

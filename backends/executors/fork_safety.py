@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Final
 
 from callboard.backends.executors import linux
-from callboard.backends.executors.process_state import running_loop
+from callboard.backends.interpreter.process_state import running_loop
 
 _FORK_SAFE: Final = frozenset({"jemalloc_bg_thd"})
 """Threads that a child does without. jemalloc, which pyarrow and polars contain, takes its locks around a fork."""

@@ -16,7 +16,7 @@ from callboard.backends.executors.stop_signal import NodeStopSignal
 if TYPE_CHECKING:
     from callboard.backends.executors.child_base import ChildSettings
     from callboard.backends.executors.child_io import Output
-    from callboard.backends.executors.inherited_connections import Inherited
+    from callboard.backends.interpreter.inherited_connections import Inherited
 
 
 def run_child(fds: list[int], ident: int, settings: ChildSettings, output: Output, template: int,

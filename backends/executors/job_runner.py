@@ -10,8 +10,7 @@ from contextlib import suppress
 from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.backends.executors.durable.async_timeouts import follow_timeouts, main_task, timeouts_of
-from callboard.backends.executors.durable.job_steps import (
+from callboard.backends.durable.job_steps import (
     result_aside,
     steps_at_end,
     steps_begun,
@@ -19,16 +18,18 @@ from callboard.backends.executors.durable.job_steps import (
     steps_of_run,
     throttle,
 )
-from callboard.backends.executors.durable.run_state import Execution
-from callboard.backends.executors.durable.step_memory import store_of_jobs
+from callboard.backends.durable.run_state import Execution
+from callboard.backends.durable.step_memory import store_of_jobs
 from callboard.backends.executors.leftovers import left_running
-from callboard.backends.executors.statements import replaces_interruption
+from callboard.backends.interpreter.async_timeouts import follow_timeouts, main_task, timeouts_of
+from callboard.backends.interpreter.statements import replaces_interruption
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import Body, plain_arguments, read_body
 from callboard.core.checks import from_now
 from callboard.core.context import JobContext
 from callboard.core.definitions.argument_fit import refused
 from callboard.core.definitions.signature_compat import fault, mark
+from callboard.core.durable.steps import describe_replayed
 from callboard.core.error_record import error_record, read_error
 from callboard.core.errors import (
     CodecError,
@@ -44,7 +45,6 @@ from callboard.core.errors import (
 from callboard.core.execution.error_groups import decisive, only_sleeps, parts_of
 from callboard.core.execution.result import RESULT_MAX_BYTES, encode_returned, lost_result
 from callboard.core.execution.runs import Discard, EndKind
-from callboard.core.execution.steps import describe_replayed
 from callboard.core.job import FailedJobError
 from callboard.core.records import ErrorRecord, Step, TakenJob, Token
 from callboard.core.registry import registry
@@ -54,15 +54,16 @@ from callboard.core.text.terminal import last_drawn, plain_line
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
-    from callboard.backends.executors.durable.job_steps import JobSteps
+    from callboard.backends.durable.job_steps import JobSteps
     from callboard.backends.executors.shared_memory import SharedState
     from callboard.core.definitions.definition import JobDefinition
     from callboard.core.records.jobs import StateSave
     from callboard.core.workflows.inputs import Input
 
 _PACKAGE: Final = __file__.rpartition("/backends/")[0]
-_OURS: Final = (f"{_PACKAGE}/backends/executors/", f"{_PACKAGE}/core/definitions/definition.py",
-                f"{_PACKAGE}/testing/", f"{_PACKAGE}/celery", f"{_PACKAGE}/django/task_jobs.py")
+_OURS: Final = tuple(f"{_PACKAGE}/{path}" for path in (
+    "backends/executors/", "backends/durable/", "backends/interpreter/", "core/definitions/definition.py", "testing/",
+    "celery", "django/task_jobs.py"))
 """Files whose frames only lead to a job's own code."""
 _LAZY: Final = (GeneratorType, AsyncGeneratorType, map, filter)
 """Lazy iterators, which run nothing until they are consumed."""
@@ -615,7 +616,7 @@ class Runs:
 def _failed_with_child(run: Run, error: BaseException) -> bool:
     if not run.is_strict or (steps := run.steps()) is None:
         return False
-    from callboard.backends.executors.durable.child_waits import failed_for_good  # noqa: PLC0415 - few jobs have steps
+    from callboard.backends.durable.child_waits import failed_for_good  # noqa: PLC0415 - few jobs have steps
 
     return bool(failed_for_good(steps, error))
 

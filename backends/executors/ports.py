@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.context import JobContext
-    from callboard.core.execution.steps import FlowOfRun
+    from callboard.core.durable.steps import FlowOfRun
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, NewJob
 

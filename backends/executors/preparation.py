@@ -11,8 +11,8 @@ from callboard.backends.executors.aio import AsyncRunner, load_asyncio
 from callboard.backends.executors.app import import_app, import_django_urls
 from callboard.backends.executors.job_runner import in_a_line
 from callboard.backends.executors.lifecycle_hooks import start_node
-from callboard.backends.executors.process_state import surroundings
-from callboard.backends.executors.thread_interrupt import watch_sleep
+from callboard.backends.interpreter.process_state import surroundings
+from callboard.backends.interpreter.thread_interrupt import watch_sleep
 from callboard.core.definitions.annotations import has_own_type
 from callboard.core.registry import registry
 from callboard.core.workflows.event_job import event_job

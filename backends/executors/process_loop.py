@@ -9,13 +9,13 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.child_base import ChildBase
-from callboard.backends.executors.process_state import surroundings
 from callboard.backends.executors.program_output import MarkerWriter
 from callboard.backends.executors.shared_memory import FIRST_SLOT, OVERRUN
 from callboard.backends.executors.slot import Slot
-from callboard.backends.executors.statements import interrupt_statements
 from callboard.backends.executors.usage import OwnUsage
 from callboard.backends.executors.wire import ToChild
+from callboard.backends.interpreter.process_state import surroundings
+from callboard.backends.interpreter.statements import interrupt_statements
 from callboard.backends.system import SOFT_SIGNAL, boot_ns
 
 if TYPE_CHECKING:

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 
 from callboard.backends.executors.child_base import COMPLETED, STARTED
 from callboard.backends.executors.job_runner import Ending, unjudged
-from callboard.backends.executors.process_state import any_left
 from callboard.backends.executors.shared_memory import FIRST_SLOT, INDEX, LEASE, MASK, REVOKED, SLOT_WORDS, START
-from callboard.backends.executors.statements import limit_behind
-from callboard.backends.executors.thread_interrupt import Target
+from callboard.backends.interpreter.process_state import any_left
+from callboard.backends.interpreter.statements import limit_behind
+from callboard.backends.interpreter.thread_interrupt import Target
 from callboard.backends.system import boot_ns, fence
 from callboard.core.job import enter_job
 

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any
 from callboard.backends.executors.child import live
 from callboard.backends.executors.child_base import ChildSettings
 from callboard.backends.executors.child_io import Output
-from callboard.backends.executors.inherited_connections import Inherited
 from callboard.backends.executors.job_runner import describe
 from callboard.backends.executors.preparation import AppSource, prepare_app
 from callboard.backends.executors.shared_memory import SharedState, let_go
 from callboard.backends.executors.stop_signal import NodeStopSignal
 from callboard.backends.executors.wire import INTERRUPTS, STOPS, FrameReader, FromTemplate, body_length, frame
+from callboard.backends.interpreter.inherited_connections import Inherited
 from callboard.backends.system import SOFT_SIGNAL
 from callboard.backends.system.common import chunks, take_input
 from callboard.backends.system.families import end_own_family, take_socket

@@ -10,11 +10,11 @@ from callboard.backends.executors import linux
 from callboard.backends.executors.child_base import NOT_STARTED, ChildSettings
 from callboard.backends.executors.child_io import Output
 from callboard.backends.executors.forked import run_child
-from callboard.backends.executors.inherited_connections import Inherited
 from callboard.backends.executors.job_runner import describe
 from callboard.backends.executors.lifecycle_hooks import why_not_imported
 from callboard.backends.executors.preparation import AppSource, prepare_app
 from callboard.backends.executors.wire import FrameReader, FromChild, frame
+from callboard.backends.interpreter.inherited_connections import Inherited
 
 
 def main() -> None:

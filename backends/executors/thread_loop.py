@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Final
 from callboard.backends.executors.aio import AsyncRunner
 from callboard.backends.executors.child_base import ChildBase
 from callboard.backends.executors.child_io import break_down
-from callboard.backends.executors.process_state import surroundings
 from callboard.backends.executors.shared_memory import RECEIVED
 from callboard.backends.executors.slot import Slot
-from callboard.backends.executors.statements import interrupt_statements
 from callboard.backends.executors.wire import ToChild
+from callboard.backends.interpreter.process_state import surroundings
+from callboard.backends.interpreter.statements import interrupt_statements
 from callboard.backends.system import boot_ns, waiting_for
 from callboard.backends.waker import Waker
 

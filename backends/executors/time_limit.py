@@ -55,7 +55,7 @@ def _way_in() -> Generator[Interrupt]:
     """Yield a function that raises in this thread. It uses a signal if possible, which also ends blocking calls."""
     send: Any = known(signal, "pthread_kill").get("pthread_kill")
     if _SIGNAL is None or send is None or threading.current_thread() is not threading.main_thread():
-        from callboard.backends.executors.thread_interrupt import interrupter  # noqa: PLC0415 - it loads ctypes
+        from callboard.backends.interpreter.thread_interrupt import interrupter  # noqa: PLC0415 - it loads ctypes
 
         yield interrupter()
         return

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from callboard.backends.executors.durable.job_steps import steps_of_run
-from callboard.backends.executors.durable.step_memory import store_of_jobs
+from callboard.backends.durable.job_steps import steps_of_run
+from callboard.backends.durable.step_memory import store_of_jobs
 from callboard.celery.values import original, plain
 from callboard.core.error_record import read_error
 from callboard.core.execution.run_entries import read_memory

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import field
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from callboard.backends.executors.durable.job_steps import steps_of_run
+from callboard.backends.durable.job_steps import steps_of_run
 from callboard.celery.canvas import is_empty, listed, signature
 from callboard.celery.context import Context
 from callboard.celery.current import get_current_app, pop_request, push_request

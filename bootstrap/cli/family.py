@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any
 from callboard.cli.output import echo, hint, instant
 from callboard.core.durable.events import WaitKind
 from callboard.core.durable.restarts import lineage_of
+from callboard.core.durable.sleepers import send_command
 from callboard.core.monitoring.family import describe_progress
 from callboard.core.monitoring.previews import preview
-from callboard.core.monitoring.sleepers import send_command
 from callboard.core.text.printable import json_text, printable
 from callboard.reads.family import SHOWN_MAX, parent_id, read_children, remedies, remedy_of
 from callboard.reads.inboxes import read_inbox

@@ -138,7 +138,7 @@ def _warn_if_active(row: JobRecord) -> None:
 def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException | None, str]:
     """Run the job. Return its result, its exception, and a description of what it would wait for."""
     from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in replay
-    from callboard.backends.executors.durable.step_memory import store_of_jobs  # noqa: PLC0415 - as in replay
+    from callboard.backends.durable.step_memory import store_of_jobs  # noqa: PLC0415 - as in replay
     from callboard.backends.executors.job_runner import Runs  # noqa: PLC0415 - as in replay
     from callboard.core.execution.error_groups import parts_of  # noqa: PLC0415 - as in replay
     from callboard.core.execution.large_results import whole  # noqa: PLC0415 - as in replay

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 from callboard.core.durable.events import answer_in
 from callboard.core.durable.state_owners import SUFFIX
+from callboard.core.durable.steps import ADDED, OURS, steps_of
 from callboard.core.errors import NotFound, QueueError
 from callboard.core.execution.large_results import LARGE, files_of
 from callboard.core.execution.run_entries import undone_id
-from callboard.core.execution.steps import ADDED, OURS, steps_of
 from callboard.core.former_names import former_methods
 from callboard.core.kv.kinds import DATA, EVENT, INBOX, OF_A_JOB, REPLACING, SAGA, STATE, STEP, UNDO, WAKES
 from callboard.core.kv.values import (

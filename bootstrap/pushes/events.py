@@ -5,11 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.core.codec import SEALED
-from callboard.core.durable import events
+from callboard.core.durable import events, memory
 from callboard.core.durable.children import ask_links
 from callboard.core.durable.events import NO_REPLY, Reach, Reply
 from callboard.core.errors import CodecError, Conflict, NotFound, UsageError
-from callboard.core.execution import memory
 from callboard.core.execution.run_entries import page_id, read_memory
 from callboard.core.kv.kinds import AWAITS, STEP
 from callboard.core.kv.values import ByIds

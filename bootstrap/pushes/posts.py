@@ -13,13 +13,13 @@ from callboard.core.durable import inbox as inboxes
 from callboard.core.durable.events import event_id
 from callboard.core.durable.inbox import SHARDS, Head, Inbox, ask_job, ask_messages, put_job
 from callboard.core.durable.restarts import job_like, job_of
+from callboard.core.durable.wakeups import Seen, wake_up
 from callboard.core.errors import Conflict, InvalidArgument, NotFound, QueueFull, UsageError
 from callboard.core.execution.result import LARGE_MAX_BYTES, encode_result
 from callboard.core.execution.run_entries import TOPIC
 from callboard.core.kv.compare_and_set import TRIES_MAX
 from callboard.core.kv.kinds import INBOX
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, KvEntry, Put, Sweep
-from callboard.core.leader.wakeups import Seen, wake_up
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.limits.wait_lists import serial_key, tenant_and_keys

@@ -5,11 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.core.checks import did_you_mean, text
-from callboard.core.durable import approvals
+from callboard.core.durable import approvals, memory
 from callboard.core.durable.events import event_id
 from callboard.core.durable.published import drop_values
 from callboard.core.errors import Conflict, NotFound
-from callboard.core.execution import memory
 from callboard.core.kv.kinds import AWAITS, EVENT
 from callboard.core.kv.values import Change, Drop, Move
 from callboard.core.lifecycle import Event

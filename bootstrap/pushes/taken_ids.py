@@ -62,7 +62,7 @@ def report_duplicates(store: JobStore, jobs: Sequence[NewJob], stored_ids: Seque
     record = store.job(caller.job_id)
     if record is None or record.token != caller.token:  # the push went to another store
         return
-    from callboard.backends.executors.durable.job_steps import steps_of_run  # noqa: PLC0415 - only jobs get here
+    from callboard.backends.durable.job_steps import steps_of_run  # noqa: PLC0415 - only jobs get here
 
     what = "unique key" if own_id in holders else "id"
     holder = "this job itself" if own_id == caller.job_id else f"job {own_id}, which this job is a part of"

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.durable.approvals import entries_by_id, prompt_in, question_id
 from callboard.core.durable.events import answer_in
+from callboard.core.durable.job_warnings import warnings_in
+from callboard.core.durable.memory import ASKED, steps_and_waits
 from callboard.core.errors import CodecError
-from callboard.core.execution.job_warnings import warnings_in
-from callboard.core.execution.memory import ASKED, steps_and_waits
 from callboard.core.execution.run_entries import read_memory
 from callboard.core.kv.kinds import DATA, EVENT
 from callboard.core.kv.values import InList
@@ -17,7 +17,7 @@ from callboard.core.storage.ids import flow_of
 
 if TYPE_CHECKING:
     from callboard.core.durable.events import Answer
-    from callboard.core.execution.memory import StepRecord
+    from callboard.core.durable.memory import StepRecord
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
 

@@ -10,14 +10,14 @@ from callboard.core.body import Body, read_body
 from callboard.core.checks import lookup_id, whole
 from callboard.core.codec import DEPTH_MAX, is_deep
 from callboard.core.definitions.options import CARRIED
+from callboard.core.durable.job_warnings import read_warnings
+from callboard.core.durable.sleepers import due_ms_of
 from callboard.core.error_record import read_error
 from callboard.core.errors import CodecError, NotFound, Unsealed
-from callboard.core.execution.job_warnings import read_warnings
 from callboard.core.execution.result import decode_result, is_lost, reference_in
 from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.limits.wait_lists import about_of, serial_key, tenant_and_keys
 from callboard.core.monitoring.job_filter import STATES as STATES  # noqa: PLC0414 - for the lists of jobs
-from callboard.core.monitoring.sleepers import due_ms_of
 from callboard.core.records import JobState
 from callboard.core.scheduling.replacements import with_causes
 from callboard.core.storage import tags
@@ -30,9 +30,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
     from datetime import datetime
 
-    from callboard.core.execution.job_warnings import JobWarning
+    from callboard.core.durable.job_warnings import JobWarning
+    from callboard.core.durable.step_views import StepView
     from callboard.core.monitoring.job_filter import JobFilter
-    from callboard.core.monitoring.step_views import StepView
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
 

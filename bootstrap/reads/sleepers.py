@@ -15,11 +15,11 @@ from callboard.core.durable.events import (
     awaited_at,
     event_id,
 )
+from callboard.core.durable.sleepers import Sleeper, is_asleep
 from callboard.core.errors import CodecError
 from callboard.core.kv.kinds import EVENT
 from callboard.core.kv.values import ByIds
 from callboard.core.lifecycle import LIVE
-from callboard.core.monitoring.sleepers import Sleeper, is_asleep
 from callboard.core.monitoring.waiting import TIMED_MAX
 from callboard.core.monitoring.waits import count_timed
 from callboard.core.ports.operators import WAITING_MAX

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from callboard.backends.executors.durable.step_values import decode_untyped
+from callboard.backends.durable.step_values import decode_untyped
+from callboard.core.durable import memory
+from callboard.core.durable.steps import OURS, pack_steps, step_name
 from callboard.core.errors import NotFound
-from callboard.core.execution import memory
 from callboard.core.execution.large_results import whole
 from callboard.core.execution.result_types import child_result, winner_in
 from callboard.core.execution.run_entries import read_memory, watched_id
-from callboard.core.execution.steps import OURS, pack_steps, step_name
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import Change, Put
 from callboard.core.lifecycle import LIVE

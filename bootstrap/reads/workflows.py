@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.core.durable.step_views import StepView as StepView  # noqa: PLC0414 - its public name
 from callboard.core.errors import CodecError, NotFound
-from callboard.core.monitoring.step_views import StepView as StepView  # noqa: PLC0414 - its public name
 from callboard.core.records import JobState
 from callboard.core.storage.ids import FLOW_NAME, MEMBER
 from callboard.core.workflows.additions import more_of

@@ -6,13 +6,13 @@ import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
-from callboard.backends.executors.durable.dry_run import DryRun
+from callboard.backends.durable.dry_run import DryRun
 from callboard.backends.executors.job_runner import Ending, Runs
 from callboard.backends.executors.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import read_body
+from callboard.core.durable.memory import last_calls
 from callboard.core.errors import CodecError, InvalidArgument, TimeLimitExceeded
-from callboard.core.execution.memory import last_calls
 from callboard.core.execution.outcome import QueueDefaults
 from callboard.core.execution.run_entries import read_memory
 from callboard.core.execution.runs import EndKind

@@ -9,15 +9,15 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
-from callboard.backends.executors.durable.async_timeouts import main_task
-from callboard.backends.executors.durable.job_steps import JobSteps
-from callboard.backends.executors.durable.run_state import Sleeping, in_loop
+from callboard.backends.durable.job_steps import JobSteps
+from callboard.backends.durable.run_state import Sleeping, in_loop
+from callboard.backends.interpreter.async_timeouts import main_task
 from callboard.backends.system import boot_ns
 
 if TYPE_CHECKING:
     from collections.abc import Generator
 
-    from callboard.backends.executors.durable.run_state import Call
+    from callboard.backends.durable.run_state import Call
     from callboard.core.context import JobContext
 
 _DIVERGENCES: Final = frozenset({"arguments_changed", "error_incomplete", "stream_reordered"})

@@ -17,7 +17,7 @@ from callboard.web.redaction import MASK
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from callboard.core.monitoring.step_views import StepView
+    from callboard.core.durable.step_views import StepView
     from callboard.core.records import JobRecord
     from callboard.web.page_context import PageContext
     from callboard.web.search import Found, Query

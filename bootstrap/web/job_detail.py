@@ -8,6 +8,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.durable.published import newest_values
+from callboard.core.durable.sleepers import is_asleep, wakes_ms
 from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.execution import output
@@ -20,7 +21,6 @@ from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.forecast import ends_ms
 from callboard.core.monitoring.previews import MASK, is_secret, preview
 from callboard.core.monitoring.search import typed
-from callboard.core.monitoring.sleepers import is_asleep, wakes_ms
 from callboard.core.records import JobState, Token
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.scheduling.replacements import with_key

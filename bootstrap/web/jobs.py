@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.checks import NAME_MAX
 from callboard.core.durable.restarts import repairs_of
+from callboard.core.durable.sleepers import is_asleep
 from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.limits.wait_lists import key_of_list
 from callboard.core.monitoring.search import Term, fits, terms_of, typed, words_of
-from callboard.core.monitoring.sleepers import is_asleep
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.records import JobState
 from callboard.core.storage import tags
@@ -32,7 +32,7 @@ from callboard.web.waits import until
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.monitoring.step_views import StepView
+    from callboard.core.durable.step_views import StepView
     from callboard.core.records import JobRecord
     from callboard.status import QueueView
     from callboard.web.job_texts import Line

@@ -26,7 +26,7 @@ from callboard.web.job_texts import value_text
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from callboard.core.monitoring.step_views import StepView
+    from callboard.core.durable.step_views import StepView
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, Token
     from callboard.web.page_context import PageContext

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.durable.events import WaitKind
-from callboard.core.monitoring.sleepers import describe_asleep, wakes_ms
+from callboard.core.durable.sleepers import describe_asleep, wakes_ms
 from callboard.web.commands import ANSWERS, COMMANDS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.monitoring.sleepers import Sleeper
+    from callboard.core.durable.sleepers import Sleeper
     from callboard.core.records import JobRecord
     from callboard.web.commands import Ask
     from callboard.web.page_context import PageContext

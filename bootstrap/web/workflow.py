@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.durable.sagas import undone_by
+from callboard.core.durable.sleepers import is_asleep
 from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
-from callboard.core.monitoring.sleepers import is_asleep
 from callboard.core.records import JobState
 from callboard.core.text.printable import first_line, span
 from callboard.core.workflows.plan import At
@@ -22,7 +22,7 @@ from callboard.web.job_texts import value_text
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.monitoring.sleepers import Sleeper
+    from callboard.core.durable.sleepers import Sleeper
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
     from callboard.core.workflows.plan import FlowPlan, StepPlan

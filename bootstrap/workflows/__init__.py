@@ -12,8 +12,8 @@ from callboard.core.definitions.definition import BoundJob
 from callboard.core.definitions.options import OPTIONS
 from callboard.core.definitions.snapshots import as_yielded
 from callboard.core.durable.approvals import prompt_of
+from callboard.core.durable.steps import step_name
 from callboard.core.errors import InvalidArgument
-from callboard.core.execution.steps import step_name
 from callboard.core.job import Job
 from callboard.core.storage.ids import EVENT_NAME
 from callboard.core.workflows.event_job import event_job

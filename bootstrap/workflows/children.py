@@ -7,14 +7,14 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
-from callboard.backends.executors.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_memory import store_of_jobs
 from callboard.core.body import read_body, with_tags
 from callboard.core.definitions.definition import BoundJob
 from callboard.core.definitions.options import TAGS_MAX
 from callboard.core.durable.children import ONLY_STEP, check_keys_of_ancestors, parent_of
 from callboard.core.durable.sagas import undo_workflow_id
+from callboard.core.durable.step_arguments import child_arguments
 from callboard.core.errors import InvalidArgument, JobFailed, PermanentError
-from callboard.core.execution.step_arguments import child_arguments
 from callboard.core.job import Job
 from callboard.core.kv.groups import SHARES_MAX_BYTES
 from callboard.core.limits.wait_lists import serial_key

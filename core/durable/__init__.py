@@ -1,1 +1,1 @@
-"""The stored state of durable functions: events, sagas, streams and entities. See docs/internals/durable.md."""
+"""The rules and stored state of durable functions, from steps to sagas. See docs/internals/durable.md."""

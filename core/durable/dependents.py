@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.codec import decode, encode
 from callboard.core.durable.children import only_job_of
+from callboard.core.durable.ending import Dependent, DependentState, Mark, Role
 from callboard.core.errors import CodecError
-from callboard.core.execution.ending import Dependent, DependentState, Mark, Role
 from callboard.core.kv.kinds import SAGA, UNDO
 from callboard.core.kv.values import ByIds, Drop, InList, Put
 from callboard.core.lifecycle import LIVE

@@ -19,11 +19,11 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from callboard.core.codec import decode, encode
+from callboard.core.durable.memory import TAKE
+from callboard.core.durable.steps import step_name
 from callboard.core.errors import CodecError, InvalidArgument, NotFound
-from callboard.core.execution.memory import TAKE
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_result
 from callboard.core.execution.run_entries import SAGA_CHECK_MS, TOPIC, put_saga
-from callboard.core.execution.steps import step_name
 from callboard.core.kv.kinds import AWAITS, EVENT, WAKES
 from callboard.core.kv.values import ABSENT, NUMBER_MAX, ByIds, Change, Drop, Expect, InList, Move, Put
 from callboard.core.lifecycle import LIVE, Event

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.durable.children import only_job_of
 from callboard.core.durable.events import Call, put_call
+from callboard.core.durable.memory import TAKE
 from callboard.core.errors import CodecError
-from callboard.core.execution.memory import TAKE
 from callboard.core.kv.kinds import INBOX, MAIL
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, NUMBER_MAX, ByIds, Change, Drop, Expect, InList, Put, Sweep

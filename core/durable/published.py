@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.checks import text
 from callboard.core.codec import decode, encode
+from callboard.core.durable.memory import PUBLISHED
 from callboard.core.errors import CodecError
-from callboard.core.execution.memory import PUBLISHED
 from callboard.core.execution.result import decode_result
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ByIds, Drop, InList, Put

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.core.durable.dependents import drop_mark, put_mark
-from callboard.core.execution.ending import Mark
+from callboard.core.durable.ending import Mark
 from callboard.core.execution.run_entries import TOPIC, put_saga
 from callboard.core.kv.kinds import REFUSED
 from callboard.core.kv.store import scan

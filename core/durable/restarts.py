@@ -13,15 +13,16 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from callboard.core.body import as_fork, is_fork, read_body
-from callboard.core.durable import approvals, streams
+from callboard.core.durable import approvals, memory, streams
 from callboard.core.durable.children import children_among, only_job_of, parent_of
 from callboard.core.durable.events import answer_in, awaits_id, event_id, put_answer
+from callboard.core.durable.job_warnings import WARNING, JobWarning, put_warned
+from callboard.core.durable.memory import begun_of, numbers_of, whole, with_entries
 from callboard.core.durable.published import drop_values
 from callboard.core.durable.rewind import named, open_children, rewind
+from callboard.core.durable.steps import ADDED, OURS, pack_steps, steps_of
 from callboard.core.errors import Conflict, NotFound, QueueError, Unavailable
-from callboard.core.execution import large_results, memory
-from callboard.core.execution.job_warnings import WARNING, JobWarning, put_warned
-from callboard.core.execution.memory import begun_of, numbers_of, whole, with_entries
+from callboard.core.execution import large_results
 from callboard.core.execution.result import reference_in
 from callboard.core.execution.run_entries import (
     SAGA_CHECK_MS,
@@ -32,7 +33,6 @@ from callboard.core.execution.run_entries import (
     stream_id,
     undone_id,
 )
-from callboard.core.execution.steps import ADDED, OURS, pack_steps, steps_of
 from callboard.core.kv.kinds import AWAITS, DATA, EVENT, PROGRESS, REFUSED, SAGA, STEP
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Move, Put
 from callboard.core.leader.retry_now import due_now

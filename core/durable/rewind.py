@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.checks import did_you_mean
+from callboard.core.durable import memory
+from callboard.core.durable.job_warnings import WARNING
+from callboard.core.durable.memory import begun_of, numbers_of, pack_numbers
+from callboard.core.durable.steps import ADDED, OURS
 from callboard.core.errors import NotFound
-from callboard.core.execution import memory
-from callboard.core.execution.job_warnings import WARNING
-from callboard.core.execution.memory import begun_of, numbers_of, pack_numbers
-from callboard.core.execution.steps import ADDED, OURS
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping

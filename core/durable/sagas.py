@@ -1,4 +1,4 @@
-"""The stored sagas: jobs whose end the leader has to act on. `core/execution/ending.py` has the rules.
+"""The stored sagas: jobs whose end the leader has to act on. `core/durable/ending.py` has the rules.
 
 | kind | id | list | position | data |
 |---|---|---|---|---|
@@ -17,16 +17,16 @@ from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.durable.children import DEPTH_MAX, children_of
 from callboard.core.durable.dependents import dependents_among, dependents_in, mark_id, marks_in, read_states
+from callboard.core.durable.ending import DependentState, Mark, Role, SagaFacts
 from callboard.core.durable.events import AWAITED_MAX, Awaited, WaitKind, event_id, put_awaits
+from callboard.core.durable.sleepers import is_asleep
 from callboard.core.errors import CodecError
-from callboard.core.execution.ending import DependentState, Mark, Role, SagaFacts
 from callboard.core.execution.run_entries import RETURNED, SAGA_CHECK_MS, TOPIC, put_saga, undone_id
 from callboard.core.kv.kinds import DATA, SAGA, STEP, UNDO
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Cursor, Expect, InList, Put, Scan
 from callboard.core.lifecycle import CALLED_OFF, HELD, LIVE
 from callboard.core.limits.wait_lists import is_of_tenant, serial_key
-from callboard.core.monitoring.sleepers import is_asleep
 from callboard.core.records import JobState, NewJob, Step
 from callboard.core.scheduling.stored_cron import job_data, job_in
 from callboard.core.storage.ids import CHILD, COMPENSATIONS, FLOW_NAME, MEMBER, flow_of, is_compensation, is_member
@@ -37,7 +37,7 @@ from callboard.core.workflows.progress import pack_body, plan_of
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from callboard.core.execution.ending import Dependent
+    from callboard.core.durable.ending import Dependent
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
@@ -190,7 +190,7 @@ def has_waiting_compensations(store: JobStore, queue: str, tenant: str | None) -
                for job in store.jobs(state, queue, COMPENSATIONS_MAX))
 
 
-# Reads the facts from which `core/execution/ending.py` decides, for a batch of sagas at a time.
+# Reads the facts from which `core/durable/ending.py` decides, for a batch of sagas at a time.
 
 class Saga(NamedTuple):
     """A saga as it was read.

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 from zlib import crc32
 
 from callboard.core.durable.dependents import put_mark
+from callboard.core.durable.ending import Mark
 from callboard.core.durable.state_owners import SUFFIX, Owners, after_save, owners_in, put_owners
+from callboard.core.durable.steps import OURS, pack_steps, steps_of
 from callboard.core.errors import CodecError, Conflict, StaleToken
-from callboard.core.execution.ending import Mark
 from callboard.core.execution.result import decode_result, encode_result
 from callboard.core.execution.run_entries import RETURNED, SAGA_CHECK_MS, put_saga
-from callboard.core.execution.steps import OURS, pack_steps, steps_of
 from callboard.core.kv.kinds import DATA, STATE, STEP
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, Put

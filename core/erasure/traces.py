@@ -8,6 +8,7 @@ from callboard.core.celery_broker.revoked import REVOKED
 from callboard.core.cluster.broadcasts import MESSAGE
 from callboard.core.durable import approvals
 from callboard.core.durable.events import waiter_of
+from callboard.core.durable.wakeups import Seen, is_on_its_way, wake_up
 from callboard.core.erasure.entries import PAGE, all_entries, rewrite_entries
 from callboard.core.execution import large_results
 from callboard.core.execution.large_results import LARGE, files_of, kept_in
@@ -25,7 +26,6 @@ from callboard.core.kv.kinds import (
     WAKES,
 )
 from callboard.core.kv.values import ByIds, Change, Drop, Sweep
-from callboard.core.leader.wakeups import Seen, is_on_its_way, wake_up
 from callboard.core.limits.serial import KEPT
 from callboard.core.limits.stored_admission import ADMISSION_GUARD, HOLDS, RELOAD, TURN, holds_of
 from callboard.core.limits.wait_lists import serial_of_list, unpack_joined

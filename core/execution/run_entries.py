@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import decode, encode
+from callboard.core.durable.memory import read_pages, whole
 from callboard.core.errors import CodecError
-from callboard.core.execution.memory import read_pages, whole
 from callboard.core.kv.kinds import DATA, PROGRESS, SAGA, STEP
 from callboard.core.kv.store import KvStore
 from callboard.core.kv.values import ByIds, Change, InList, Put
@@ -52,7 +52,7 @@ class RunEntries(KvStore, Protocol):
         return {job.id: found[job.id] for job in self.records(list(found)) if has_slept(job.history)} if found else {}
 
     def remember(self, job_id: str, token: Token, data: bytes, page: int = 0) -> bool:
-        """Durably replace a page of a running job's history (`core/execution/steps.py`).
+        """Durably replace a page of a running job's history (`core/durable/steps.py`).
 
         It survives retries, including an operator's, and is deleted with the job.
 

@@ -20,7 +20,7 @@ _JUMPS: Final = frozenset({"JUMP_FORWARD", "JUMP_BACKWARD", "JUMP_BACKWARD_NO_IN
 
 
 class StepTimeout(TimeLimitExceeded):
-    """Raised in a step when its own timeout has passed."""
+    """Raised in a step when its own timeout has passed. Stored failures name this module, so it must stay here."""
 
     def __init__(self) -> None:
         """Take no argument: another thread can raise only a class."""

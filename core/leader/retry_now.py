@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.core.durable.sagas import undone_by
+from callboard.core.durable.steps import describe_compensated
 from callboard.core.errors import Conflict, NotFound
-from callboard.core.execution.steps import describe_compensated
 from callboard.core.kv.values import ABSENT, Change, Expect, Move
 from callboard.core.lifecycle import Event
 from callboard.core.limits.stored_admission import HOLDS

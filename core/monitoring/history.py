@@ -6,10 +6,10 @@ from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.durable.events import NO_REPLY, Reply
+from callboard.core.durable.sleepers import is_asleep, wakes_ms
 from callboard.core.errors import CodecError, ResultLost
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.lifecycle import LIVE
-from callboard.core.monitoring.sleepers import is_asleep, wakes_ms
 from callboard.core.records import JobState
 from callboard.core.storage.end_errors import BEGUN_EXPIRED, EXPIRED
 from callboard.core.storage.ids import FLOW_NAME, is_member
@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 
     from callboard.core.durable.approvals import Prompt
     from callboard.core.durable.events import Answer
-    from callboard.core.execution.job_warnings import JobWarning
-    from callboard.core.execution.memory import StepRecord
+    from callboard.core.durable.job_warnings import JobWarning
+    from callboard.core.durable.memory import StepRecord
     from callboard.core.records import JobRecord, RunRecord, Token
 
 _OPEN_STATES: Final = {"event": "awaited", "first": "awaited", "take": "awaited", "undo": "registered",

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypedDict, cast
 from callboard.core.body import read_body
 from callboard.core.checks import did_you_mean, lookup_id, seconds, several
 from callboard.core.definitions.argument_keys import stored_tag
+from callboard.core.durable.steps import step_name
 from callboard.core.errors import CodecError, InvalidArgument
-from callboard.core.execution.steps import step_name
 from callboard.core.limits.wait_lists import is_of_tenant
 from callboard.core.monitoring.search import SEARCH_MAX, Term, fits
 from callboard.core.records import JobState

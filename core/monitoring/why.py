@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.config import queue_flag
 from callboard.core.definitions.signature_compat import in_words
+from callboard.core.durable.sleepers import describe_asleep, describe_steps_asleep
 from callboard.core.error_record import UNREADABLE, read_error
 from callboard.core.leader.isolation import ALONE_S
 from callboard.core.leader.outliers import queues_of, without
@@ -15,7 +16,6 @@ from callboard.core.lifecycle import LIVE, Event, isolated
 from callboard.core.limits.wait_lists import resting_queue
 from callboard.core.limits.wait_reason import describe_wait
 from callboard.core.monitoring.family import Remedy, describe_remedy
-from callboard.core.monitoring.sleepers import describe_asleep, describe_steps_asleep
 from callboard.core.records import JobState, SessionId, Survey, UnroutableGroup, UnroutableJobs
 from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import FLOW_NAME, flow_of
@@ -24,10 +24,10 @@ from callboard.core.text.printable import first_line, span
 from callboard.core.workflows.wait_reason import describe_waiting
 
 if TYPE_CHECKING:
+    from callboard.core.durable.sleepers import Sleeper
     from callboard.core.leader.stored_outliers import Outlier
     from callboard.core.leader.unroutable import Missing
     from callboard.core.limits.wait_reason import WaitingJob
-    from callboard.core.monitoring.sleepers import Sleeper
     from callboard.core.records import FenceView, JobRecord, QueueCounts, SessionView
     from callboard.core.scheduling.opening_hours import Opening
     from callboard.core.workflows.plan import FlowPlan

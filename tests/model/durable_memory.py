@@ -17,9 +17,9 @@ from durable_world import ENDED, SPARED, World
 
 import callboard
 from callboard import testing
+from callboard.backends.durable import step_attempts, stops
+from callboard.backends.durable.run_state import RunState
 from callboard.backends.executors import time_limit
-from callboard.backends.executors.durable import step_attempts, stops
-from callboard.backends.executors.durable.run_state import RunState
 from callboard.backends.executors.job_runner import Ending
 from callboard.backends.store.sql import async_push
 from callboard.backends.system import NS, boot_ns

@@ -5,15 +5,14 @@ from __future__ import annotations
 from simmutants import SEEDS, each, expect_caught
 
 from callboard.actors import wakeups as acting
-from callboard.backends.executors.durable import job_waits
-from callboard.backends.executors.durable.event_waits import Receive
-from callboard.backends.executors.durable.job_waits import JobWaits
-from callboard.backends.executors.durable.waits import Sleep
+from callboard.backends.durable import job_waits
+from callboard.backends.durable.event_waits import Receive
+from callboard.backends.durable.job_waits import JobWaits
+from callboard.backends.durable.waits import Sleep
 from callboard.core import lifecycle
-from callboard.core.durable import events
+from callboard.core.durable import events, wakeups
 from callboard.core.kv.kinds import EVENT
 from callboard.core.kv.values import Change, Drop
-from callboard.core.leader import wakeups
 from callboard.core.lifecycle import Due, Event, Transition
 from callboard.core.records import JobState, Step
 from callboard.testing.simulation.run import has_sleepers

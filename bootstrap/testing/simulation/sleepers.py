@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from callboard.backends.executors.durable.job_steps import JobSteps
+from callboard.backends.durable.job_steps import JobSteps
 from callboard.core.context import JobContext
 from callboard.core.durable import events
 from callboard.core.errors import Asleep, NotFound, QueueError

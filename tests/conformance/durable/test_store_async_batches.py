@@ -11,8 +11,8 @@ from durable_rig import Days
 from storekit import WAIT_S
 
 import callboard
-from callboard.backends.executors.durable import async_batches, run_state, stream_writer
-from callboard.backends.executors.durable.step_memory import jobs_come_from
+from callboard.backends.durable import async_batches, run_state, stream_writer
+from callboard.backends.durable.step_memory import jobs_come_from
 from callboard.backends.executors.job_runner import Runs
 from callboard.backends.system import boot_ns
 from callboard.core.execution.run_entries import read_memory

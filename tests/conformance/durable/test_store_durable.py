@@ -13,11 +13,11 @@ from durable_rig import DAY_S, Days
 import callboard
 from callboard.actors.round_writer import RoundWriter
 from callboard.actors.wakeups import wake
-from callboard.backends.executors.durable import job_waits
+from callboard.backends.durable import job_waits
 from callboard.core.definitions.hooks import hooks
 from callboard.core.durable import events
+from callboard.core.durable.memory import read_pages, steps_and_waits, whole
 from callboard.core.errors import StaleEpoch
-from callboard.core.execution.memory import read_pages, steps_and_waits, whole
 from callboard.core.kv.kinds import AWAITS, EVENT, STEP, WAKES
 from callboard.core.records import JobState, OutcomeKind
 from callboard.pushes import events as sending

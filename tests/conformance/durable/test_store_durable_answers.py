@@ -12,7 +12,7 @@ from storekit import info
 
 import callboard
 from callboard import current_job, event, group
-from callboard.backends.executors.durable.event_waits import Receive
+from callboard.backends.durable.event_waits import Receive
 from callboard.core.codec import encode
 from callboard.core.durable.events import event_id
 from callboard.core.errors import Conflict

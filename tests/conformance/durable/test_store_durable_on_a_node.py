@@ -8,9 +8,9 @@ import pytest
 from durable_rig import Days
 
 import callboard
-from callboard.backends.executors.durable import child_waits, run_state, step_memory
+from callboard.backends.durable import child_waits, run_state, step_memory
 from callboard.backends.executors.stop_signal import NodeStopSignal
-from callboard.core.execution import slot_wait
+from callboard.core.durable import slot_wait
 from callboard.core.execution.result import RESULT_MAX_BYTES
 from callboard.core.execution.stop_signal import put_up, take_down
 from callboard.core.kv.kinds import STEP

@@ -7,10 +7,10 @@ from durable_rig import Days
 
 import callboard
 from callboard.actors import wakeups, workflows
+from callboard.core.durable.wakeups import EARLY_MAX
 from callboard.core.errors import StoreUnavailable
 from callboard.core.kv.kinds import WAKES
 from callboard.core.kv.values import InList
-from callboard.core.leader.wakeups import EARLY_MAX
 from callboard.core.records import JobState
 
 

@@ -16,11 +16,11 @@ from webkit import EVIL, Board
 
 import callboard
 from callboard.core.durable.events import event_id
+from callboard.core.durable.sleepers import due_ms_of
 from callboard.core.execution.run_entries import put_steps
 from callboard.core.kv.kinds import AWAITS, DATA, EVENT
 from callboard.core.kv.values import Change, Drop, Put
 from callboard.core.monitoring.history import timeline
-from callboard.core.monitoring.sleepers import due_ms_of
 from callboard.core.records import JobState
 from callboard.healthcheck import HealthChecker
 from callboard.reads.histories import read_history

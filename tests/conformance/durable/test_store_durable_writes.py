@@ -10,7 +10,7 @@ from durable_rig import Days
 
 import callboard
 from callboard import current_job
-from callboard.backends.executors.durable.step_memory import StepMemory, jobs_come_from
+from callboard.backends.durable.step_memory import StepMemory, jobs_come_from
 from callboard.backends.store.sql.kv import KvPart
 from callboard.core.codec import decode
 from callboard.core.execution.run_entries import read_memory

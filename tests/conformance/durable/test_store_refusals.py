@@ -12,7 +12,7 @@ import callboard
 from callboard import current_job
 from callboard.actors.commands import execute
 from callboard.actors.pruner import Pruner
-from callboard.backends.executors.durable.job_steps import JobSteps
+from callboard.backends.durable.job_steps import JobSteps
 from callboard.core.config import NodeConfig
 from callboard.core.errors import Conflict
 from callboard.core.kv.kinds import REFUSED, SAGA, UNDO

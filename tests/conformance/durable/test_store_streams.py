@@ -114,8 +114,8 @@ def test_last_pieces_are_stored_once_and_with_the_result(days, monkeypatch, answ
                 raise callboard.StoreUnavailable("no answer came")
         return written
 
-    monkeypatch.setattr("callboard.backends.executors.durable.stream_writer._flusher.schedule", lambda _writer: None)
-    monkeypatch.setattr("callboard.backends.executors.durable.run_state._PAUSE_S", 0)
+    monkeypatch.setattr("callboard.backends.durable.stream_writer._flusher.schedule", lambda _writer: None)
+    monkeypatch.setattr("callboard.backends.durable.run_state._PAUSE_S", 0)
     monkeypatch.setattr(store, "apply_changes", record)
     job_id = days.queue.push(one_step.bind())
     days.work()

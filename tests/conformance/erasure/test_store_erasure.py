@@ -147,7 +147,7 @@ def test_state_of_pruned_jobs_goes_unless_others_have_saved_it(engine, customer)
 @pytest.mark.parametrize("saved_by", ["today", "1.1.0"])
 def test_tag_in_another_case_is_another_customer(engine, saved_by, is_pruned, monkeypatch):
     if saved_by == "1.1.0":
-        monkeypatch.setattr("callboard.backends.executors.durable.entity_state.labels_of", folded_labels_of)
+        monkeypatch.setattr("callboard.backends.durable.entity_state.labels_of", folded_labels_of)
     keys = {"xY": "account:xY", "xy": "account:xy"} if saved_by == "1.1.0" else {"xY": "one", "xy": "two"}
     for name, key in keys.items():
         engine.queue.push(save.bind(name), id=f"saves-{key}", serial=key, tags=[f"customer:{name}"])

@@ -12,7 +12,7 @@ from batchkit import pack
 from kit import eventually
 from storekit import job
 
-from callboard.backends.executors.durable.step_memory import StepMemory, jobs_come_from
+from callboard.backends.durable.step_memory import StepMemory, jobs_come_from
 from callboard.backends.relay import commits, server, wire
 from callboard.backends.relay.notifier import RelaySubscription
 from callboard.backends.relay.store import RelayStore

@@ -32,7 +32,7 @@ def short(number):
 def runs_short_ones():
     return [callboard.current_job().run(f"child {number}", short.bind(number)) for number in range(3)]
 
-from callboard.core.execution import slot_wait
+from callboard.core.durable import slot_wait
 slot_wait.WAIT_MAX_S = 30.0  # however busy the machine is
 """
 

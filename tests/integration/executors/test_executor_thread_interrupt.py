@@ -10,8 +10,8 @@ import time
 
 import pytest
 
-from callboard.backends.executors import thread_interrupt
-from callboard.backends.executors.thread_interrupt import Target
+from callboard.backends.interpreter import thread_interrupt
+from callboard.backends.interpreter.thread_interrupt import Target
 from callboard.core.errors import TimeLimitExceeded
 
 STRUCK_MIN = 50
@@ -87,7 +87,7 @@ def test_a_profiler_or_debugger_works_after_a_time_limit(install):
     """In a process of its own: on Python 3.11, the traced call would spin for ever, and no signal could end it."""
     script = f"""
 import sys
-from callboard.backends.executors.thread_interrupt import Target
+from callboard.backends.interpreter.thread_interrupt import Target
 from callboard.core.errors import TimeLimitExceeded
 
 target = Target()

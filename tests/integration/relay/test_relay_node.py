@@ -31,7 +31,7 @@ def double(n):
 
 @callboard.job(serial="key", max_attempts=1)
 def everything():
-    preloaded = "callboard.backends.executors.durable.step_calls" in sys.modules
+    preloaded = "callboard.backends.durable.step_calls" in sys.modules
     job = callboard.current_job()
     assert len(job.step("large", bytes, 3 << 20)) == 3 << 20
     job.emit("piece")

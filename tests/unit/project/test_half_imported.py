@@ -10,9 +10,9 @@ import pytest
 PROGRAM = """
 import sys, threading
 from importlib.machinery import SourceFileLoader
-from callboard.backends.executors import job_threads, process_state
-from callboard.backends.executors.durable import run_state
-from callboard.backends.executors.process_state import ProcessState
+from callboard.backends.interpreter import job_threads, process_state
+from callboard.backends.durable import run_state
+from callboard.backends.interpreter.process_state import ProcessState
 
 name = sys.argv[1]
 assert name not in sys.modules

@@ -8,7 +8,7 @@ import pytest
 PROGRAM = """
 import contextlib, locale, os, signal
 from concurrent.futures import ThreadPoolExecutor
-from callboard.backends.executors.process_state import surroundings
+from callboard.backends.interpreter.process_state import surroundings
 surroundings.watch(), surroundings.watch_loaded(), surroundings.settle()
 folder = os.getcwd()
 def job():
@@ -32,8 +32,8 @@ def test_a_refused_call_and_keyword_arguments_do_no_harm(line):
 SAME = """
 import asyncio, copy, inspect, locale, os, random, resource, signal, socket, time
 from multiprocessing.reduction import ForkingPickler
-from callboard.backends.executors.process_state import surroundings
-from callboard.backends.executors.thread_interrupt import watch_sleep
+from callboard.backends.interpreter.process_state import surroundings
+from callboard.backends.interpreter.thread_interrupt import watch_sleep
 def outcome(function, *args, **kwargs):
     try:
         return function(*args, **kwargs)

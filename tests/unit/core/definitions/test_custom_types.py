@@ -9,7 +9,7 @@ import pytest
 import callboard
 from callboard.core.definitions.custom_types import converters
 from callboard.core.definitions.typed_values import from_plain, to_plain
-from callboard.core.execution.steps import encode_step
+from callboard.core.durable.steps import encode_step
 
 
 class Vector(SimpleNamespace):

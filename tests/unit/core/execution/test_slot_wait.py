@@ -1,6 +1,6 @@
 """A parent waits in its slot for children that were short, and ever more rarely for others."""
 
-from callboard.core.execution.slot_wait import SKIPS_MAX, WAIT_MAX_S, SlotWait
+from callboard.core.durable.slot_wait import SKIPS_MAX, WAIT_MAX_S, SlotWait
 
 
 def tries_among(wait, children):

@@ -1,0 +1,310 @@
+"""The calls that start other jobs: `job.run` and `job.compensate`."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from hashlib import sha256
+from itertools import count
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.waits import Checkpoint, Wait
+from callboard.backends.executors.ports import providers
+from callboard.backends.executors.stop_signal import node_signal
+from callboard.backends.system import NS, boot_ns
+from callboard.core.body import read_body
+from callboard.core.durable import memory
+from callboard.core.durable.children import Link, only_job_of, put_link
+from callboard.core.durable.dependents import has_completed_sagas, is_ending, put_dependent, put_mark
+from callboard.core.durable.ending import Dependent, Mark, Role
+from callboard.core.durable.events import Awaited, WaitKind
+from callboard.core.durable.memory import Begun, pack_numbers
+from callboard.core.durable.sagas import COMPENSATIONS_MAX, put_undo
+from callboard.core.durable.slot_wait import SlotWait
+from callboard.core.durable.step_arguments import checksums, child_arguments
+from callboard.core.durable.steps import OURS
+from callboard.core.errors import InvalidArgument, JobFailed, ResultLost
+from callboard.core.execution.error_groups import parts_of
+from callboard.core.execution.result import decode_result, encode_returned
+from callboard.core.execution.result_types import child_result
+from callboard.core.execution.run_entries import put_saga
+from callboard.core.kv.values import Move, Put
+from callboard.core.lifecycle import LIVE, Event
+from callboard.core.records import JobState
+from callboard.core.workflows.plan import At, Root
+from callboard.core.workflows.progress import plan_of
+from callboard.core.workflows.rerun import fit_for_rerun, mark_cancelled
+from callboard.core.workflows.workflow_results import early_result
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from callboard.backends.durable.run_state import Call, RunState
+    from callboard.backends.durable.waits import Rank, Seen
+    from callboard.backends.executors.stop_signal import NodeStopSignal
+    from callboard.core.records import JobRecord, NewJob
+
+_DISCARDED: Final = f"{OURS}discarded "
+"""The prefix, before a child's name, of its id once the job has given it up."""
+
+
+def _turn_kept(state: RunState) -> list[Put]:
+    return [put_mark(state.context.job_id, Mark.KEEPS_TURN)] if state.strict and state.context.serial else []
+
+
+@lru_cache(maxsize=1024)
+def _slot_wait(_name: str) -> SlotWait:
+    return SlotWait()
+
+
+class Child(Checkpoint):
+    """A call of `job.run`."""
+
+    prefix = memory.CHILD
+    begins_unread = True
+
+    def __init__(self, call: Call, what: Any, options: Mapping[str, Any]) -> None:
+        """Check the close policy. Raises InvalidArgument."""
+        super().__init__(call)
+        self._what = what
+        call.checksums = checksums(providers.child_workflows().arguments(what))
+        self._options = dict(options)
+        self._pushed_name = ""  # of a single job that this call has pushed
+        self._policy = self._options.pop("parent_close_policy", None) or "abandon"
+        if self._policy not in ("abandon", "cancel"):
+            raise InvalidArgument(f"parent_close_policy is 'abandon' or 'cancel', not {self._policy!r}")
+
+    def restore(self) -> None:
+        """See `Wait`. It stays new until its push is known to have arrived."""
+        super().restore()
+        self.is_new = not self.has_outcome and self.memory.find(memory.PUSHED + self.name) is None
+
+    def begin(self, now_ms: int) -> None:
+        """Push the child."""
+        if not self.begun.child:
+            self.begun = Begun(max(now_ms, self.memory.now_ms()), None,
+                               providers.child_workflows().new_id(self.state.context))
+        self._pushed_name = providers.child_workflows().push(self.begun.child, self._what, self.state.context,
+                                                             self._options, self._link)
+        self.memory.add(memory.PUSHED + self.name, self.begun.pack())
+        self.is_new = False
+
+    def _link(self, last_step: str, jobs: Sequence[NewJob]) -> bool:
+        """Store the child's id, so that no run pushes a second one. Return True if that write has pushed `jobs`."""
+        own, *inherited = self.memory.boxes
+        self.memory.add(memory.CHILD + self.name, self.begun.pack(),
+                        put_link(Link(self.begun.child, self.job_id, self.name, [*inherited, own], last_step)))
+        self._start()
+        if jobs and self.memory.write_with_jobs(memory.PUSHED + self.name, self.begun.pack(), jobs):
+            return True
+        self.memory.write()
+        return False
+
+    def _start(self, *moves: Move) -> None:
+        bound = self._dependent(Role.BOUND) if self._policy == "cancel" else []
+        self.memory.add(memory.LIVE + self.name, pack_numbers(*self.state.context.token), *bound, *moves)
+
+    def _dependent(self, role: Role) -> list[Put]:
+        """Return the writes that make the job's end wait for this child."""
+        number = len(self.memory.names(memory.CHILD))
+        return [put_dependent(Dependent(self.begun.child, self.job_id, role, number, self.state.strict)),
+                *_turn_kept(self.state)]
+
+    def discard(self, seen: Seen) -> None:
+        """With the next write, cancel the child, and have the leader undo it."""
+        child = self.begun.child
+        if self.is_new or self._is_discarded:
+            return
+        if not self.state.strict and child in seen.ended and has_completed_sagas(store_of_jobs(), child):
+            self.state.add_warning("child_not_undone", self.name, (
+                f"the job does not use its child {self.name!r}, which has completed work that stays: with "
+                "strict=True on this job, the child's compensations run"))
+        self.memory.add(_DISCARDED + self.name, child.encode(), *self._dependent(Role.DISCARDED),
+                        put_mark(self.job_id, Mark.DISCARDS), put_saga(self.job_id, 0), Move(child, Event.CANCEL))
+
+    @property
+    def _is_discarded(self) -> bool:
+        return self.memory.find(_DISCARDED + self.name) == self.begun.child.encode()
+
+    def children(self) -> Sequence[str]:
+        """See `Wait`."""
+        return () if self.is_new else (self.begun.child,)
+
+    def review(self, seen: Seen) -> None:
+        """Pass an operator's retry of the job on to a child that has failed, or was cancelled or undone."""
+        if self.is_new:
+            return
+        if self.begun.child not in seen.ended:
+            self.memory.add(memory.LIVE + self.name, pack_numbers(*self.state.context.token))
+            return
+        child, is_undone = self.begun.child, self.state.strict and self._is_discarded
+        state = self._state_when_gone() if (record := seen.ended[child]) is None else record.state
+        if (state is JobState.COMPLETED and not is_undone) or not self._is_retried():
+            return
+        if state is JobState.FAILED and not is_undone and not self._has_only_cancelled_jobs():
+            self.memory.drop(_DISCARDED + self.name)
+            self._warn_of_lost_jobs()
+            self._start(Move(child, Event.REOPEN))
+            self.memory.write()
+        else:
+            if self._policy == "cancel":
+                self.discard(seen)
+            self.begun, self.is_new = Begun(0), True
+            self.memory.drop(memory.PUSHED + self.name)
+        del seen.ended[child]
+
+    def _state_when_gone(self) -> JobState:
+        """Return how a child without a record has ended. A completed one's plan is kept for its parent."""
+        row = store_of_jobs().flow(self.begun.child)
+        return JobState.COMPLETED if row is not None and plan_of(row).root is Root.DONE else JobState.CANCELLED
+
+    def _has_only_cancelled_jobs(self) -> bool:
+        """Return True if none of a failed child's jobs has completed or can be retried."""
+        row = store_of_jobs().flow(self.begun.child)
+        return row is not None and not any(step.count(At.DONE, At.FAILED, At.OPEN, At.AGAIN)
+                                           for step in plan_of(row).steps)
+
+    def _warn_of_lost_jobs(self) -> None:
+        """Report a cancelled job that the retry can't rerun. A new child would repeat the completed ones."""
+        store, child = store_of_jobs(), self.begun.child
+        if (row := store.flow(child)) is None:
+            return
+        mark_cancelled(plan := plan_of(row))
+        cancelled = [step.job_id(child, index) for step in plan.steps if step.cancelled_only
+                     for index in step.positions(At.NEVER)]
+        if lost := [job_id for job_id, can_rerun in fit_for_rerun(store, cancelled).items() if not can_rerun]:
+            self.state.add_warning("child_not_resumed", self.name, (
+                f"no retry can complete the child {self.name!r}: its job {lost[0]} was purged, was pruned after a "
+                "cancel, or has added jobs; push a new job for the work that is left"))
+
+    def _is_retried(self) -> bool:
+        """Return True if the job has failed permanently since it last saw the child alive."""
+        return self.state.was_retried_since(self.memory.numbers(memory.LIVE + self.name))
+
+    def rank(self, seen: Seen) -> Rank | None:
+        """See `Wait`."""
+        if self.has_outcome:
+            return self.done_rank()
+        if self.begun.child not in seen.ended:
+            return None
+        record = seen.ended[self.begun.child]
+        if record is None:
+            return self.begun.since_ms, 0
+        return record.finished_ms or 0, record.state is JobState.CANCELLED
+
+    def wait_in_slot(self) -> None:
+        """Poll a single job that was just pushed, and take its result without waiting for the leader."""
+        name, self._pushed_name, stop = self._pushed_name, "", node_signal()
+        # The parent's end must not cancel a workflow whose result it has. An at_most_once job fails, as for any child.
+        if not name or self._policy == "cancel" or self.state.context.at_most_once:
+            return
+        if stop is None or not (wait := _slot_wait(name)).is_due():
+            return
+        job, waited_s = self._poll(wait, stop)
+        result = None if job is None else early_result(store_of_jobs(), job)
+        if result is None:
+            wait.failed()
+        else:
+            wait.succeeded(waited_s)
+            self.memory.add(self.name, encode_returned(result or None, None), timed=True)
+
+    def _poll(self, wait: SlotWait, stop: NodeStopSignal) -> tuple[JobRecord | None, float]:
+        """Return the child's job if it ends in time, and the wait before the last poll.
+
+        A notification would need a connection in each worker process.
+        """
+        store, job_id, begun_ns = store_of_jobs(), only_job_of(self.begun.child), boot_ns()
+        while (pause_s := wait.pause_s((boot_ns() - begun_ns) / NS)) is not None and not stop.seen(pause_s):
+            waited_s = (boot_ns() - begun_ns) / NS
+            job = next(iter(store.records([job_id])), None)
+            if job is None or job.state not in LIVE:
+                return job, waited_s
+        return None, 0.0
+
+    def awaited(self) -> list[Awaited]:
+        """See `Wait`."""
+        return [Awaited(WaitKind.JOB, self.name, self.begun.since_ms, None, self.begun.child)]
+
+    def returned(self, seen: Seen) -> Any:
+        """Return the child's result as plain data. Raises JobFailed and ResultLost."""
+        return providers.child_workflows().result(self.name, self.begun.child, seen.ended[self.begun.child])
+
+    def take(self, seen: Seen) -> None:
+        """Copy the child's result into the job's memory."""
+        if not self.has_outcome:
+            try:
+                self.memory.add(self.name, encode_returned(self.returned(seen), None), timed=True)
+            except (JobFailed, ResultLost) as error:
+                self.error = error
+                self._await_undo()
+        super().take(seen)
+
+    def _await_undo(self) -> None:
+        """Make the job's end wait for a failed child that is still being undone."""
+        if self._policy != "cancel" and is_ending(store_of_jobs(), self.begun.child):
+            self.memory.add(memory.CHILD + self.name, self.begun.pack(), *self._dependent(Role.FAILED))
+            self.memory.write()
+
+    def value(self) -> Any:
+        """See `Wait`."""
+        return child_result(decode_result(self.data))
+
+
+def failed_for_good(state: RunState, error: BaseException) -> list[str]:
+    """Return the children whose error this is. One that is named by the attempt's number is new in each attempt."""
+    attempt = {state.context.attempt - 1, state.context.attempt}
+    names = [name for part in parts_of(error) if isinstance(part, JobFailed | ResultLost)
+             for name in state.calls_that_raised(part)]
+    return [name for name in names if attempt.isdisjoint(map(int, re.findall(r"\d+", name)))
+            and any(state.memory.knows(prefix + name) for prefix in (memory.CHILD, memory.FIRST))]
+
+
+class Compensation(Wait):
+    """`job.compensate`. It is over at once, and takes its turn like a wait so that a replay keeps the order."""
+
+    prefix = memory.UNDO
+
+    def __init__(self, call: Call, what: Any, options: Mapping[str, Any]) -> None:
+        """Hold the compensating job and its options until `take`."""
+        super().__init__(call)
+        self._what, self._options = what, options
+        call.checksums = checksums(child_arguments(what))
+        self.is_new = False
+
+    def rank(self, seen: Seen) -> Rank:
+        """See `Wait`."""
+        del seen
+        return 0, 0
+
+    def take(self, seen: Seen) -> None:
+        """Store the job to push. Raises as a push."""
+        del seen
+        state, is_known = self.state, self.memory.knows(self.prefix + self.name)
+        if is_known and self.call.outer is None:
+            state.check_arguments(self.call)
+        else:  # each attempt of an enclosing step may make something else
+            job = providers.child_workflows().compensation(self._what, state.context, self._options)
+            digest = sha256(ascii((job.name, read_body(job.body).arguments)).encode()).hexdigest()[:16]
+            if not self.memory.knows(entry := f"{memory.REGISTERED}{digest} {self.name}"):
+                self._register(self._free_name() if is_known else self.name, job)
+                if self.call.outer is not None:
+                    self.memory.add(entry, b"+")
+        self.memory.write()
+
+    def _free_name(self) -> str:
+        return next(name for n in count(2) if not self.memory.knows(self.prefix + (name := f"{self.name} (try {n})")))
+
+    def _register(self, name: str, job: NewJob) -> None:
+        state, number = self.state, len(self.memory.names(self.prefix)) + 1
+        if number > COMPENSATIONS_MAX:
+            state.refuse(f"{self.name!r} is one too many: a job has up to {COMPENSATIONS_MAX} compensations; let one "
+                         "undo several things")
+        if state.context.serial and not state.strict and number == 1:
+            state.add_warning("turn_not_kept", self.name, (
+                f"if the job fails, the next one of its serial key starts before the compensation {self.name!r}, "
+                "which may undo that one's work: with strict=True the job keeps the turn until it is undone"))
+        state.commit()
+        self.memory.add(self.prefix + name, Begun(self.memory.now_ms()).pack(),
+                        put_undo(self.job_id, name, number, job), *_turn_kept(state))
+        state.store_arguments(self.call)

@@ -1,0 +1,237 @@
+"""Starting and checking waits, and putting a job to sleep. A wait ends the run, and a later run continues past it."""
+
+from __future__ import annotations
+
+import threading
+from contextvars import ContextVar
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from callboard.backends.durable.open_questions import OpenQuestions
+from callboard.backends.durable.run_state import Sleeping
+from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.waits import Checkpoint, Seen, stale
+from callboard.backends.system import boot_ns
+from callboard.core.checks import DELAY_MAX_S
+from callboard.core.codec import decode
+from callboard.core.durable import events, memory
+from callboard.core.durable.events import WaitKind
+from callboard.core.durable.memory import pack_numbers
+from callboard.core.errors import StaleToken, StoreUnavailable, TimeLimitExceeded
+from callboard.core.execution.run_entries import put_forgiven
+from callboard.core.kv.kinds import AWAITS
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.backends.durable.run_state import Call, RunState
+    from callboard.backends.durable.waits import Rank, Wait
+    from callboard.core.durable.events import Awaited
+
+_WHY: Final = {WaitKind.TIME: "it sleeps", WaitKind.EVENT: "it waits for the event",
+               WaitKind.JOB: "it waits for its run", WaitKind.MESSAGE: "it waits for a message in"}
+_PREFETCH_MAX: Final = 500
+
+wait_remedy: Final = ContextVar("callboard_wait_remedy", default="wait in the job, between two steps")
+"""The advice for code that waits within a step. An agent's tool needs another."""
+
+
+class JobWaits:
+    """The waits of one run. Thread-safe; a method that raises StoreUnavailable can be called again."""
+
+    def __init__(self, state: RunState) -> None:
+        """Set up the waits without reading the store."""
+        self.seen = Seen()
+        self.questions = OpenQuestions(state)
+        self._state = state
+        self._memory = state.memory
+        self._job_id = state.context.job_id
+        self._lock = threading.RLock()
+        self._prefetched = False
+        self._first_calls: dict[str, Call] = {}
+        self._stored_count: int | None = None  # the number of stored AWAITS entries; None until this run has checked
+
+    def block(self, wait: Wait) -> None:
+        """Return if the wait is over, else raise Asleep."""
+        ask = self._state.with_retries
+        with self._lock:
+            ask(partial(self.prepare, [wait]))
+            for action in (wait.wait_in_slot, partial(self.announce, [wait])):
+                if self.rank(wait) is None and self._state.sleeping is None:
+                    ask(action)
+            if self.rank(wait) is None:
+                raise self.fall_asleep(wait.awaited()).leave()
+
+    def rank(self, wait: Wait) -> Rank | None:
+        """Return when a wait was over, as far as this run has seen."""
+        return wait.rank(self.seen) or ((0, 0) if wait.has_failed else None)
+
+    def prepare(self, waits: Sequence[Wait]) -> None:
+        """Restore or begin waits, and check those that are not known to be over."""
+        with self._lock:
+            self.seen.now_ms = max(self.seen.now_ms, self._memory.read_ms)
+            for wait in waits:
+                wait.restore()
+                if self._first_calls.setdefault(wait.name, wait.call) is not wait.call:
+                    wait.resume()
+                # A job that an earlier version let sleep within a step goes on as it began.
+                if wait.is_new and (outer := wait.call.outer) is not None and not self._slept_within(wait):
+                    self._state.refuse(f"{wait.name!r} would wait within the step {outer.name!r}, which would run "
+                                       f"again from its top: {wait_remedy.get()}")
+                self._recall_event(wait)
+                if wait.children() or wait.questions:
+                    self._state.check_arguments(wait.call, is_approval=bool(wait.questions))
+            open_waits = [wait for wait in waits if not self._is_final(wait)]
+            if not all(wait.is_new and wait.begins_unread for wait in open_waits):
+                self.poll(open_waits)
+            elif open_waits:
+                self._begin(open_waits)
+            self.questions.ask([wait for wait in open_waits if wait.questions and self.rank(wait) is None])
+
+    def reply(self, name: str) -> events.Reply | None:
+        """See `JobContext.reply`."""
+        if name not in self.seen.received:
+            return None
+        if (entry := self.seen.events.get(events.event_id(self._job_id, name))) is not None:
+            return events.answer_in(entry).reply
+        data = self._memory.find(memory.REPLY + name)  # a replay of `wait_first` reads no event
+        return events.reply_in(data and decode(data))
+
+    def _recall_event(self, wait: Wait) -> None:
+        """Take a wait's own event from those read with the memory, unless it may be reopened since."""
+        own = wait.event_ids()[:1] if self._memory.first_events else ()
+        for entry in self._memory.first_events:
+            if entry.id in own and not events.answer_in(entry).of_child:
+                self.seen.events.setdefault(entry.id, entry)
+
+    def _slept_within(self, wait: Wait) -> bool:
+        inner = (wait.call.outer and wait.call.outer.inner) or ()
+        return any(self._memory.knows(prefix + name) for name in inner
+                   for prefix in (memory.SLEEP, memory.EVENT, memory.CHILD))
+
+    def _is_final(self, wait: Wait) -> bool:
+        if isinstance(wait, Checkpoint):
+            return wait.has_outcome
+        is_read = all(event_id in self.seen.events for event_id in wait.event_ids()[:1])
+        return wait.has_failed or (is_read and not wait.is_new and wait.rank(self.seen) is not None)
+
+    def poll(self, waits: Sequence[Wait]) -> None:
+        """Read the state of these waits, and begin the new ones."""
+        with self._lock:
+            ids = [event_id for wait in waits for event_id in wait.event_ids()]
+            if ids and not self._prefetched:  # one read serves the whole replay
+                names = self._memory.names(memory.EVENT)[:_PREFETCH_MAX]
+                ids += [events.event_id(self._memory.boxes[0], name) for name in names]
+            if not (len(waits) == 1 and waits[0].reads_clock):
+                self.seen.read(ids, [child for wait in waits for child in wait.children()])
+            self._prefetched = self._prefetched or bool(ids)
+            for wait in waits:
+                wait.review(self.seen)
+            if new := [wait for wait in waits if wait.is_new]:
+                self._begin(new)
+
+    def _begin(self, waits: Sequence[Wait]) -> None:
+        self._state.commit([wait.name for wait in waits])
+        for wait in waits:
+            try:
+                self._state.store_arguments(wait.call)
+                if self._state.context.attempt == 1 and wait.prefix == memory.CHILD:  # so that its write has this too
+                    self.reset_attempts(wait.name)
+                wait.call.in_context(wait.begin, self.seen.now_ms)
+            except (StoreUnavailable, StaleToken, TimeLimitExceeded):
+                raise
+            except Exception as error:  # noqa: BLE001 - it is the outcome of this wait, not of those beside it
+                wait.error = error
+            else:
+                self.reset_attempts(wait.name)
+            wait.is_new = False
+        if not all(wait.ends_at_once for wait in waits):
+            self._memory.write()
+
+    def reset_attempts(self, name: str) -> None:
+        """Reset the attempt count if the job has progressed further than before.
+
+        A job that names its waits by its attempt number has not progressed, and would otherwise be retried forever.
+        """
+        last, attempts = self._memory.find(memory.LAST_WAIT), self._state.context.attempt - 1
+        if last is None or self._state.has_reached(last.decode(errors="replace")) or not attempts:
+            self._memory.add(memory.LAST_WAIT, name.encode(errors="replace"))
+            self.forgive(attempts)
+
+    def forgive(self, attempts: int) -> None:
+        """Set how many of the job's attempts do not count."""
+        if attempts != self._memory.numbers(memory.FORGIVEN)[0]:
+            self._memory.add(memory.FORGIVEN, pack_numbers(attempts), put_forgiven(self._job_id, attempts))
+
+    def take(self, wait: Wait) -> None:
+        """Make the outcome of a wait final."""
+        with self._lock:
+            if not wait.has_failed:
+                wait.call.in_context(wait.take, self.seen)
+            self.questions.close(wait)
+            if self._state.sleeping is None:
+                self._clear_awaited()
+
+    def announce(self, waits: Sequence[Wait], more: Sequence[Awaited] = ()) -> None:
+        """Store what the job waits for, then check again, since anything that arrived earlier woke nobody."""
+        awaited = [*(one for wait in waits for one in wait.awaited()), *more]
+        timers = sorted((one for one in awaited if one.what is WaitKind.TIME), key=lambda one: one.until_ms or 0)
+        awaited = [*(one for one in awaited if one.what is not WaitKind.TIME), *timers[:1]]
+        if len({(one.what, one.name) for one in awaited}) > events.AWAITED_MAX:
+            self._state.refuse(f"the job waits for more than {events.AWAITED_MAX:,} things at once: run its children "
+                               "as one workflow, job.run(name, callboard.group(jobs))")
+        with self._lock:
+            self._state.commit()
+            self.questions.close_unreached()
+            if len(awaited) > max(1, self._memory.numbers(memory.AWAITED)[0]):
+                self._memory.add(memory.AWAITED, pack_numbers(len(awaited)))
+            self._memory.write()
+            self._store_awaited(awaited)
+            for wait in waits:
+                wait.register()
+            self.poll(waits)
+
+    def fall_asleep(self, awaited: Sequence[Awaited]) -> Sleeping:
+        """Have the run end as a sleep, until the nearest deadline."""
+        after_s = min(DELAY_MAX_S if one.until_ms is None else max(0, one.until_ms - self.seen.now_ms) / 1000
+                      for one in awaited)
+        sleeping = self._state.sleeping or Sleeping(f"{_WHY[awaited[0].what]} {awaited[0].name!r}", after_s, boot_ns())
+        self._state.sleeping = sleeping = sleeping._replace(after_s=min(after_s, sleeping.after_s))
+        return sleeping
+
+    def _clear_awaited(self) -> None:
+        """Delete the entries of an earlier sleep, which would wake the job needlessly."""
+        if self._stored_count is None and not (self._memory.awaits_version or self._memory.knows(memory.AWAITED)):
+            self._stored_count = 0
+        if self._stored_count != 0:
+            self._replace([])
+
+    def _store_awaited(self, awaited: Sequence[Awaited]) -> None:
+        if not self._replace(awaited):
+            raise stale(self._job_id)
+
+    def _replace(self, awaited: Sequence[Awaited]) -> bool:
+        """Replace the entries that list what the job waits for. Return False if the run is stale.
+
+        Each write expects the version of the first entry, because an unanswered write may arrive much later.
+        """
+        job_id, run, store = self._job_id, self._memory.run, store_of_jobs()
+        count = max(1, self._memory.numbers(memory.AWAITED)[0])
+        drops = [Drop(AWAITS, events.awaits_id(job_id, number)) for number in range(count)]
+        self._stored_count = count
+        while True:
+            same = [Expect(AWAITS, job_id, self._memory.awaits_version)]
+            # One change per mailbox, since a child or an ancestor may be gone.
+            written = store.apply_changes([Change(drops, same, run=run), *(
+                Change([events.put_awaits(job_id, one, number, len(awaited))], same, run=run,
+                       owner="" if one.box == job_id else one.box) for number, one in enumerate(awaited))])
+            if written.done[0]:
+                self._stored_count = len(awaited)
+                self._memory.awaits_version = written.version if any(written.done[1:2]) else ABSENT
+                return all(done or one.box != self._memory.boxes[-1]
+                           for one, done in zip(awaited, written.done[1:], strict=True))
+            (stored,) = store.read_entries([ByIds(AWAITS, [job_id])]).entries
+            self._memory.awaits_version = stored[0].version if stored else ABSENT
+            if self._memory.awaits_version == same[0].version:
+                return False

@@ -1,0 +1,219 @@
+"""Propagation of a job's context to the threads that it starts, and tracking of its threads and subprocesses."""
+
+from __future__ import annotations
+
+import functools
+import subprocess
+import sys
+import threading
+from contextvars import ContextVar
+from importlib import import_module
+from types import MethodType
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.backends.durable.run_state import cleaning_up, current_step, execution_of, starts_cleanup
+from callboard.backends.executors.programs import Programs, all_started
+from callboard.backends.interpreter.imported import imported
+from callboard.core.job import job_here, lend_job, run_for_job
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.core.context import JobContext
+
+_POOLS: Final = {
+    "concurrent.futures.thread": ("ThreadPoolExecutor", ("submit",)),
+    "multiprocessing.pool": ("ThreadPool", ("apply_async", "_map_async", "imap", "imap_unordered")),
+}
+"""The pool classes whose threads outlive a job, and their methods that accept work, by module."""
+_PROCESS_POOLS: Final = "concurrent.futures.process"
+_POPEN: Final[Any] = subprocess.Popen
+_SERVERS: Final = ("concurrent.futures.", "anyio.", "aiosqlite.")
+_followed: Final[set[str]] = set()
+_starts: Final[set[Callable[..., None]]] = set()
+"""Our replacements for Thread.start. A test may restore the original."""
+_in_background: Final = ContextVar("callboard_in_background", default=False)
+"""True in a thread that is meant to outlive its job."""
+
+
+def follow_threads() -> None:
+    """Patch threads and thread pools so that they inherit the current job."""
+    start = threading.Thread.start
+    if start in _starts:
+        return
+
+    @functools.wraps(start)
+    def start_for_job(self: threading.Thread) -> None:
+        thread, context = self, job_here()
+        if context is not None:
+            _follow_pools()  # a job may have imported them, and the next one finds this thread in its pool
+            lend_job(context)
+            work = _Work(context, thread.run, is_awaited=not _serves_many(thread))
+            thread.run = MethodType(lambda _: work(), thread)  # type: ignore[method-assign]  # Sentry unbinds it
+        start(thread)
+
+    _starts.add(start_for_job)
+    threading.Thread.start = start_for_job  # type: ignore[method-assign]  # Python offers no hook for it
+    _follow_pools()
+
+
+def _serves_many(thread: threading.Thread) -> bool:
+    """Return True for a thread that is meant to outlive the step that starts it, such as a pool's."""
+    owner = getattr(thread, "_target", None) or type(thread)
+    return thread.daemon or str(getattr(owner, "__module__", "")).startswith(_SERVERS)
+
+
+class _Work:
+    """A function that another thread runs in a job's context, and within the current step."""
+
+    def __init__(self, context: JobContext, function: Callable[..., Any], *, is_awaited: bool) -> None:
+        """Wrap the function. If `is_awaited`, a step that is stopped waits for it."""
+        self._context, self._function = context, function
+        self._step, self._is_cleanup = current_step.get(), starts_cleanup(context)
+        self._owners = _helpers_of(context) if is_awaited else []
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        step_mark, cleanup_mark = current_step.set(self._step), cleaning_up.set(self._is_cleanup)
+        background_mark, key = _in_background.set(not self._owners), object()
+        for helpers in self._owners:
+            helpers[key] = threading.get_ident()
+        try:
+            return run_for_job(self._context, self._function, *args, **kwargs)
+        finally:
+            for helpers in self._owners:
+                del helpers[key]
+            current_step.reset(step_mark)
+            cleaning_up.reset(cleanup_mark)
+            _in_background.reset(background_mark)
+
+
+def _helpers_of(context: JobContext) -> list[dict[object, int | None]]:
+    """Return the `helpers` of the run and of its current step."""
+    found = [execution_of(context).leftovers.helpers]
+    if (call := current_step.get()) is not None and call.attempt is not None:
+        found.append(call.attempt.helpers)
+    return found
+
+
+def _count_until_done(context: JobContext, future: Any) -> None:
+    """Count work as the run's and its step's, also while it waits in a pool's queue."""
+    if hasattr(future, "add_done_callback"):
+        for helpers in _helpers_of(context):
+            helpers[future] = None
+            future.add_done_callback(helpers.pop)
+
+
+def _follow_pools() -> None:
+    """Patch the thread pool classes that have been imported so far."""
+    for module, (name, methods) in _POOLS.items():
+        if module not in _followed and (found := imported(module)) is not None:
+            _followed.add(module)
+            pool = getattr(found, name)
+            for method in methods:
+                setattr(pool, method, _for_job(getattr(pool, method)))
+
+
+def follow_anyio() -> None:
+    """Patch AnyIO's own thread pool, once it has been imported."""
+    if "anyio" not in _followed and imported("anyio") is not None:
+        _followed.add("anyio")
+        backend: Any = getattr(import_module("anyio._backends._asyncio"), "AsyncIOBackend", None)
+        if backend is not None:  # since AnyIO 4
+            backend.run_sync_in_worker_thread = classmethod(_for_job(backend.run_sync_in_worker_thread.__func__))
+
+
+def follow_process_pools() -> None:
+    """Have a stopped step wait for the work that it gave to a process pool, once those have been imported."""
+    if _PROCESS_POOLS in _followed or (module := imported(_PROCESS_POOLS)) is None:
+        return
+    _followed.add(_PROCESS_POOLS)
+    submit = module.ProcessPoolExecutor.submit
+
+    @functools.wraps(submit)
+    def submit_for_step(*args: Any, **kwargs: Any) -> Any:
+        future = submit(*args, **kwargs)
+        if (context := job_here()) is not None:
+            _count_until_done(context, future)
+        return future
+
+    module.ProcessPoolExecutor.submit = submit_for_step
+
+
+def follow_subprocesses() -> None:
+    """Record which run and step start each subprocess, and wait for it. The audit hook does not give the process."""
+    if "subprocess" not in _followed and hasattr(_POPEN, "__mro__"):  # a test may have replaced it
+        _followed.add("subprocess")
+        _POPEN.__init__ = _starting(_POPEN.__init__)
+        _POPEN.wait, _POPEN.communicate = _waiting(_POPEN.wait), _waiting(_POPEN.communicate)
+
+
+def _follow_async_subprocesses() -> None:
+    if "asyncio.subprocess" not in _followed and (module := imported("asyncio.subprocess")) is not None:
+        _followed.add("asyncio.subprocess")
+        kind = module.Process
+        kind.wait, kind.communicate = _awaiting(kind.wait), _awaiting(kind.communicate)
+
+
+def _programs_here() -> list[Programs]:
+    """Return the subprocesses of the current run, and of each step that the caller is in."""
+    if (context := job_here()) is None:
+        return []
+    calls = () if (call := current_step.get()) is None else (call, *call.outer_calls)
+    return [execution_of(context).leftovers.programs, *(one.attempt.programs for one in calls if one.attempt)]
+
+
+def _starting(start: Callable[..., None]) -> Callable[..., None]:
+    @functools.wraps(start)
+    def start_for_job(self: Any, *args: Any, **kwargs: Any) -> None:
+        _follow_async_subprocesses()
+        if (context := job_here()) is not None:
+            execution_of(context).before_program()
+        start(self, *args, **kwargs)
+        all_started.add(self)
+        for programs in _programs_here():
+            programs.add(self)
+
+    return start_for_job
+
+
+def _waiting(wait: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(wait)
+    def wait_for_job(self: Any, *args: Any, **kwargs: Any) -> Any:
+        if not _in_background.get():  # a client's own thread may watch its server
+            for programs in _programs_here():
+                programs.mark_awaited(self.pid)
+        return wait(self, *args, **kwargs)
+
+    return wait_for_job
+
+
+def _awaiting(wait: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(wait)
+    async def wait_for_job(self: Any, *args: Any, **kwargs: Any) -> Any:
+        try:
+            return await wait(self, *args, **kwargs)
+        except sys.modules["asyncio"].CancelledError:  # only then: a client's own task may watch its server
+            for programs in _programs_here():
+                programs.mark_awaited(self.pid)
+                programs.find_descendants()
+            raise
+
+    return wait_for_job
+
+
+def _for_job(give: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a pool's method so that submitted work runs in the context of the submitting job."""
+
+    @functools.wraps(give)
+    def give_for_job(*args: Any, **kwargs: Any) -> Any:
+        if (context := job_here()) is None:
+            return give(*args, **kwargs)
+        lend_job(context)
+        if len(args) > 1:
+            args = (args[0], _Work(context, args[1], is_awaited=True), *args[2:])
+        elif "func" in kwargs:  # its name in each method that takes it by keyword
+            kwargs["func"] = _Work(context, kwargs["func"], is_awaited=True)
+        _count_until_done(context, future := give(*args, **kwargs))
+        return future
+
+    return give_for_job

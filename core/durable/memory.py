@@ -1,0 +1,323 @@
+"""A job's durable history: named entries in pages. A page is written whole, and overflow starts the next one.
+
+Besides step results it holds their completion times, sleeps and waits, under names that no step can have.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.codec import ARRAY_MAX, decode, encode
+from callboard.core.durable.attempt_records import AttemptRecord, attempt_in
+from callboard.core.durable.steps import OURS, SMALL_PAGES, pack_steps, steps_of
+from callboard.core.errors import CodecError, PayloadTooLarge, ResultLost
+from callboard.core.execution.result import decode_result
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+DONE_AT: Final = f"{OURS}at "
+"""The prefix, before a step's name, of its completion time: the `AttemptRecord` of its last attempt."""
+ATTEMPT: Final = f"{OURS}attempt "
+"""The prefix, before a number and a step's name, of the `AttemptRecord` of a failed attempt."""
+TRACEBACKS: Final = f"{OURS}tracebacks"
+"""The number of those that have a traceback."""
+SLEEP: Final = f"{OURS}sleep "
+EVENT: Final = f"{OURS}event "
+CHILD: Final = f"{OURS}run "
+"""The prefixes of the `Begun` of a sleep, an event or a child."""
+PUSHED: Final = f"{OURS}pushed "
+"""The prefix, before a child's name, of the record that it was pushed."""
+FIRST: Final = f"{OURS}first "
+UNDO: Final = f"{OURS}undo "
+"""The prefixes of the `Begun` of a `wait_first` or a compensation."""
+TAKE: Final = f"{OURS}take "
+MISSED: Final = f"{OURS}missed "
+"""The prefixes of the `Begun` of a take, and of the record that it got no message."""
+LIVE: Final = f"{OURS}live "
+"""The prefix, before a child's name, of the token of the last execution that saw the child alive."""
+FAILED: Final = f"{OURS}failed "
+"""The prefix, before a call's key, of its error; see `backends/durable/step_failures.py`."""
+TRIES: Final = f"{OURS}tries "
+"""The prefix, before a call's key, of a step's `Tries`."""
+ORDER: Final = f"{OURS}order "
+"""The prefix, before a call's or timeout's key, of its position among the outcomes and the number of calls by then."""
+DEADLINE: Final = f"{OURS}deadline "
+"""The prefix, before a timeout's key, of its deadline."""
+ARGUMENTS: Final = f"{OURS}args "
+"""The prefix, before a call's key, of the checksums of its arguments."""
+REGISTERED: Final = f"{OURS}registered "
+"""The prefix, before a digest of its job and its name, of a compensation that a step has registered."""
+PROMPT: Final = f"{OURS}prompt "
+"""The prefix, before the name of an agent's run, of a digest of its prompt."""
+FIRST_ID: Final = f"{OURS}original"
+"""In a fork, the id of the job that began this history."""
+ASKED: Final = f"{OURS}asked "
+"""The prefix, before an event's name, of the record that its question is stored and its hooks are pushed."""
+REPLY: Final = f"{OURS}reply "
+"""The prefix, before the name of an event that won a `wait_first`, of its `Reply`."""
+PUBLISHED: Final = f"{OURS}published "
+"""The prefix, before a digest of its name, of the digest of a published value."""
+EMITTED: Final = f"{OURS}emitted "
+"""The prefix, before a step's name, of the count and checksum of the pieces outside steps, if some came as it ran."""
+CARRIED: Final = f"{OURS}carried "
+"""The prefix, before a take's name, of the record that a fork or rerun has kept it, out of its place in the history."""
+ASKING: Final = f"{OURS}approvals"
+"""A copy of the job's entry in the list of approvals."""
+DELIVERED: Final = f"{OURS}delivered"
+CALLS: Final = f"{OURS}calls"
+AWAITED: Final = f"{OURS}awaited"
+FORGIVEN: Final = f"{OURS}forgiven"
+"""Counters: ordered outcomes, calls, the most `awaits` entries of one sleep, and attempts that do not count."""
+WAS_REFUSED: Final = f"{OURS}refused"
+"""The record that a run was refused. Only then do later runs delete the entries of a refusal."""
+CLEANUP: Final = f"{OURS}cleanup"
+"""The token of the last run whose sleep has left a `finally` block, and the name of the step there."""
+LAST_WAIT: Final = f"{OURS}last wait"
+"""The name of the wait from which the attempts count."""
+_KINDS: Final = {SLEEP: "sleep", EVENT: "event", CHILD: "run", FIRST: "first", UNDO: "undo", TAKE: "take"}
+_ROOMY_BYTES: Final = 64 << 10
+"""Version 0.2 takes a page of up to this size for the last one."""
+_SMALL_BYTES: Final = 1_536
+_HEADER_BYTES: Final = 3
+
+
+class Begun(NamedTuple):
+    """The values that are fixed when a job first reaches a sleep, an event or a child.
+
+    Attributes:
+        until_ms: The deadline, or None.
+        child: The id of the child job or workflow.
+    """
+
+    since_ms: int
+    until_ms: int | None = None
+    child: str = ""
+
+    def pack(self) -> bytes:
+        """Encode the record for storage."""
+        return encode(list(self))
+
+
+class Tries(NamedTuple):
+    """The failed attempts of a step with its own retries.
+
+    Attributes:
+        due_ms: The time of the next attempt.
+        error: The class name and message of the last one's error.
+        stopped_in: The token of the run in which the last one was stopped; None if it raised.
+    """
+
+    attempts: int = 0
+    due_ms: int = 0
+    error: tuple[str, str] | None = None
+    stopped_in: tuple[int, int] | None = None
+
+    def pack(self) -> bytes:
+        """Encode the record for storage."""
+        return encode([self.attempts, self.due_ms, *(self.error or ("", "")), *(self.stopped_in or ())])
+
+
+def tries_of(data: bytes | None) -> Tries:
+    """Decode a `Tries`. Version 1.0 stored only its numbers. Raises CodecError."""
+    found: Any = None if data is None else decode(data)
+    match found:
+        case [int(attempts), int(due_ms), str(kind), str(message), int(epoch), int(seq), *_]:
+            return Tries(attempts, due_ms, (kind, message), (epoch, seq))
+        case [int(attempts), int(due_ms), str(kind), str(message), *_]:
+            return Tries(attempts, due_ms, (kind, message))
+        case _:
+            return Tries(*numbers_of(data))
+
+
+class StepRecord(NamedTuple):
+    """One item of a job's durable history.
+
+    Attributes:
+        what: step, sleep, event, take, run, first (`wait_first`) or undo (a compensation).
+        begun: For a step, only its completion time, which is 0 if an older version stored none.
+        done: A step, run or first has its result.
+        attempts: The failed attempts of a step with its own retries. The next one is due at `begun.until_ms`.
+        error: The class name and message of a failure that the job caught, or of the last of `attempts`.
+        winner: The key that came first; None for the deadline; empty if it is stored with a large result.
+        is_unfinished: It has failed, and has no stored outcome: another run would call it again.
+    """
+
+    what: str
+    name: str
+    begun: Begun
+    done: bool
+    attempts: int = 0
+    error: tuple[str, str] | None = None
+    winner: str | None = ""
+    is_unfinished: bool = False
+
+
+def begun_of(data: bytes) -> Begun:
+    """Decode a `Begun`. Raises CodecError."""
+    found: Any = decode(data)
+    match found:
+        case [int(since_ms), int() | None as until_ms, str(child), *_]:
+            return Begun(since_ms, until_ms, child)
+        case _:
+            raise CodecError("what the job has waited for can't be read: another program has written it")
+
+
+def pack_numbers(first: int, second: int = 0) -> bytes:
+    """Encode an entry of one or two numbers."""
+    return encode([first, second])
+
+
+def numbers_of(data: bytes | None) -> tuple[int, int]:
+    """Decode such an entry; zeros for none. Raises CodecError."""
+    found: Any = [0, 0] if data is None else decode(data)
+    match found:
+        case [int(first), int(second), *_]:
+            return first, second
+        case _:
+            raise CodecError("what the job remembers can't be read: another program has written it")
+
+
+def read_pages(page_of: Callable[[int], bytes | None]) -> list[dict[str, bytes]]:
+    """Read all pages, and return at least one. Raises CodecError and the errors of `page_of`."""
+    pages: list[dict[str, bytes]] = []
+    while (data := page_of(len(pages))) is not None:
+        pages.append(steps_of(data))
+    return pages or [{}]
+
+
+def whole(pages: Sequence[Mapping[str, bytes]]) -> dict[str, bytes]:
+    """Merge pages. Later entries override earlier ones."""
+    return {name: data for page in pages for name, data in page.items()}
+
+
+def last_calls(history: Mapping[str, bytes]) -> list[str]:
+    """Return the names of the last stored result and the last wait. A replay is over once it has reached both."""
+    result = next((name for name in reversed(list(history)) if not name.startswith(OURS)), "")
+    return [name for name in (result, history.get(LAST_WAIT, b"").decode(errors="replace")) if name]
+
+
+def has_only_slept(names: Sequence[str], since: str) -> bool:
+    """Return True if the entry `since` exists, and no later entry is a step, an event or a child."""
+    return since in names and all(name.startswith(OURS) and not name.startswith((EVENT, CHILD, FIRST, FAILED, TRIES))
+                                  for name in names[names.index(since) + 1 :])
+
+
+def reads_small_pages(version: str) -> bool:
+    """Return True if a node of this version reads beyond a page of less than 64 KiB."""
+    return not version.startswith(("0.1.", "0.2."))
+
+
+def with_entries(pages: Sequence[dict[str, bytes]], new: Mapping[str, bytes],
+                 all_read_small: Callable[[], bool] = bool) -> list[dict[str, bytes]]:
+    """Return the last page and those that follow it, once these are added. An unchanged page is the same object.
+
+    Each write has the whole last page, so that is closed early if `all_read_small` says that all nodes can read on.
+    """
+    if _size_max_bytes(pages[-1]) + _size_max_bytes(new) <= _SMALL_BYTES:  # the usual case needs no encoding
+        return [{**pages[-1], **new}]
+    size_bytes = len(pack_steps(pages[-1], ""))
+    if size_bytes > _ROOMY_BYTES or (size_bytes > _SMALL_BYTES and any(SMALL_PAGES in page for page in pages)):
+        return [pages[-1], *with_entries([{}], new)]
+    if size_bytes > _SMALL_BYTES and len(pages[-1]) < ARRAY_MAX and all_read_small():
+        return [{**pages[-1], SMALL_PAGES: b""}, *with_entries([{}], new)]
+    if _fits(both := {**pages[-1], **new}):
+        return [both]
+    made = [dict(pages[-1])]
+    for name, data in new.items():
+        if _fits({**made[-1], name: data}):
+            made[-1][name] = data
+        else:
+            made.append({name: data})
+    return made
+
+
+def _size_max_bytes(page: Mapping[str, bytes]) -> int:
+    """Return an upper bound for the encoded size of a page of up to `_SMALL_BYTES`."""
+    names = "".join(page).encode(errors="replace")
+    return len(names) + sum(map(len, page.values())) + _HEADER_BYTES * (2 * len(page) + 1)
+
+
+def _fits(page: Mapping[str, bytes]) -> bool:
+    try:
+        pack_steps(page, "")
+    except PayloadTooLarge:
+        return False
+    return len(page) <= ARRAY_MAX
+
+
+def failed_attempts(memory: Mapping[str, bytes]) -> dict[str, list[AttemptRecord]]:
+    """Return the failed attempts of each step, oldest first. Raises CodecError."""
+    found: dict[str, list[AttemptRecord]] = {}
+    for entry, data in memory.items():
+        if data and entry.startswith(ATTEMPT):
+            found.setdefault(_name_in(entry, ATTEMPT), []).append(attempt_in(data))
+    return found
+
+
+def steps_and_waits(memory: Mapping[str, bytes]) -> list[StepRecord]:
+    """Return a job's steps and waits in the order in which it reached them. Raises CodecError."""
+    found: list[StepRecord] = []
+    failures = failed_attempts(memory)
+    attempts = {_name_in(name, TRIES): numbers_of(data)[0] for name, data in memory.items()
+                if data and name.startswith(TRIES)}
+    attempts |= {name: max(records[-1].number, attempts.get(name, 0)) for name, records in failures.items()}
+    for name, data in memory.items():
+        if name.startswith(ATTEMPT):
+            for last in failures.pop(step := _name_in(name, ATTEMPT), [])[-1:]:
+                found.append(StepRecord("step", step, Begun(last.ended_ms), done=False, attempts=last.number,
+                                        error=last.error[:2] if last.error else None, is_unfinished=True))
+        elif name.startswith(OURS):
+            found += _own_entry(memory, name, data) if data else []  # an empty entry was dropped
+        elif _kind_of(memory, name) == "step":
+            at = memory.get(DONE_AT + name)
+            found.append(StepRecord("step", name, Begun(attempt_in(at).ended_ms if at else 0), done=True,
+                                    attempts=attempts.get(name, 0)))
+    settled = {step.name for step in found if not step.is_unfinished}
+    return [step for step in found if not step.is_unfinished or step.name not in settled]
+
+
+def _own_entry(memory: Mapping[str, bytes], entry: str, data: bytes) -> list[StepRecord]:
+    if prefix := next((one for one in _KINDS if entry.startswith(one)), None):
+        name = entry.removeprefix(prefix)
+        done = prefix in (CHILD, FIRST, TAKE) and bool(memory.get(name))
+        winner = _winner_in(memory[name]) if done and prefix == FIRST else None if memory.get(MISSED + name) else ""
+        return [StepRecord(_KINDS[prefix], name, begun_of(data), done=done, winner=winner)]
+    if entry.startswith(FAILED):
+        name = _name_in(entry, FAILED)
+        return [StepRecord(_kind_of(memory, name), name, Begun(0), done=False, error=_error_in(data))]
+    if entry.startswith(TRIES):
+        name, (attempts, due_ms, error, _) = _name_in(entry, TRIES), tries_of(data)
+        if name not in memory and not memory.get(FAILED + entry.removeprefix(TRIES)):
+            return [StepRecord("step", name, Begun(0, due_ms), done=False, attempts=attempts, error=error)]
+    return []
+
+
+def _name_in(entry: str, prefix: str) -> str:
+    """Return the name in a call's key, which begins with a number."""
+    return entry.removeprefix(prefix).partition(" ")[2]
+
+
+def _kind_of(memory: Mapping[str, bytes], name: str) -> str:
+    return next((_KINDS[prefix] for prefix in (CHILD, FIRST, TAKE) if prefix + name in memory), "step")
+
+
+def _winner_in(data: bytes) -> str | None:
+    with suppress(CodecError, ResultLost):  # a large result is not read for a list
+        match decode_result(data):
+            case [str() | None as key, *_]:
+                return key
+            case _:
+                pass
+    return ""
+
+
+def _error_in(data: bytes) -> tuple[str, str]:
+    """Return the class name and text of a stored failure, without rebuilding it."""
+    found: Any = decode(data)
+    match found:
+        case [[str(kind), *_], str(text), *_]:
+            return kind.rpartition(":")[2].rpartition(".")[2], text
+        case _:
+            raise CodecError("a failure that the job has caught can't be read: another program has written it")

@@ -1,0 +1,396 @@
+"""A call that differs from its history, or is written so that it loses a guarantee, is reported."""
+
+import asyncio
+import dataclasses
+import sqlite3
+import uuid
+from contextlib import closing, contextmanager, nullcontext, suppress
+from contextvars import ContextVar
+from datetime import UTC, datetime
+from functools import partial, wraps
+
+import pytest
+import sqlalchemy
+from durablekit import as_job, open_lab
+from sqlalchemy import orm
+
+import callboard
+from callboard import current_job
+from callboard.core.definitions.hooks import hooks
+from callboard.core.durable.job_warnings import WARNINGS_MAX
+from callboard.core.durable.step_arguments import checksums
+from callboard.reads.histories import read_history
+
+
+@pytest.fixture
+def lab():
+    with open_lab() as opened:
+        yield opened
+
+
+def warnings_of(lab):
+    return [warning[:2] for warning in lab.queue.job(lab.id).warnings]
+
+
+@dataclasses.dataclass
+class Invoice:
+    name: str
+    calls: int = 0
+
+    def show(self):
+        pass
+
+    def pay(self):
+        self.calls += 1
+
+
+@dataclasses.dataclass
+class Gateway:
+    api_key: str
+
+    def __call__(self):
+        pass
+
+
+class Base(orm.DeclarativeBase):
+    pass
+
+
+class Customer(Base):
+    __tablename__ = "customers"
+    code = orm.mapped_column(sqlalchemy.String, primary_key=True)
+
+
+SHARED = Invoice("shared")
+
+
+def sqlite_row(item):
+    with closing(sqlite3.connect(":memory:")) as connection:
+        connection.row_factory = sqlite3.Row
+        return connection.execute("SELECT ? AS item", [item]).fetchone()
+
+
+def sqlalchemy_row(item):
+    with sqlalchemy.create_engine("sqlite://", poolclass=sqlalchemy.NullPool).connect() as connection:
+        return connection.exec_driver_sql("SELECT ? AS item", (item,)).one()
+
+
+def loaded_customer(item):
+    orm.make_transient_to_detached(customer := Customer(code=item))
+    return customer
+
+
+def ignore(*_args, **_kwargs):
+    pass
+
+
+def caught(job, item):
+    with suppress(ValueError):
+        job.step("pay 0", int, item)
+
+
+CALLS = {
+    "position": lambda job, item: job.step("pay 0", ignore, item),
+    "keyword": lambda job, item: job.step("pay 0", ignore, row={"id": [item], "client": object()}),
+    "dataclass": lambda job, item: job.step("pay 0", ignore, Invoice(item)),
+    "partial": lambda job, item: job.step("pay 0", partial(ignore, item)),
+    "lambda": lambda job, item: job.step("pay 0", lambda: ignore(item)),
+    "default": lambda job, item: job.step("pay 0", lambda one=item: ignore(one)),
+    "async": lambda job, item: asyncio.run(job.astep("pay 0", lambda: ignore(item))),
+    "child": lambda job, item: job.run("pay 0", as_job(lambda item: item).bind(item)),
+    "failure": caught,
+    "method": lambda job, item: job.step("pay 0", Invoice(item).show),
+    "changed record": lambda job, item: job.step("pay 0", Invoice(item).pay),
+    "changed dict": lambda job, item: job.step("pay 0", lambda row: row.update(paid=True), {"id": item}),
+    "sqlite3 row": lambda job, item: job.step("pay 0", ignore, sqlite_row(item)),
+    "SQLAlchemy row": lambda job, item: job.step("pay 0", ignore, sqlalchemy_row(item)),
+    "SQLAlchemy mapping": lambda job, item: job.step("pay 0", ignore, sqlalchemy_row(item)._mapping),
+    "SQLAlchemy model": lambda job, item: job.step("pay 0", ignore, loaded_customer(item)),
+}
+ONLY_WARN = {"lambda", "default", "async", "method", "changed record", "changed dict"}
+
+
+@pytest.mark.parametrize("strict", [False, True])
+@pytest.mark.parametrize("call", CALLS)
+def test_other_arguments_in_a_replay_are_reported(lab, call, strict):
+    unpaid = ["a", "b"]
+
+    def pay_all():
+        CALLS[call](current_job(), unpaid[0])
+        current_job().sleep("nap", 5)
+
+    lab.start(pay_all, strict=strict)
+    assert warnings_of(lab) == []
+    unpaid.pop(0)
+    fails = strict and call not in ONLY_WARN
+    assert lab.work(5) == ["failed" if fails else "completed"]
+    assert warnings_of(lab) == ([] if fails else [("arguments_changed", "pay 0")])
+
+
+@pytest.mark.parametrize(("name", "outcome"), [
+    *((name, "failed") for name in ("3", "pay 3", "pay-3", "pay_3", "pay[3]", "order:17 mail")),
+    *((name, "completed") for name in ("mail", "upload to s3", "v2", "pay 0b5e7c1a-1234-4abc-9def-0123456789ab"))])
+def test_changed_argument_fails_only_a_call_with_a_number_in_its_name(lab, name, outcome):
+    lab.start(lambda: [current_job().step(name, ignore, uuid.uuid4()), current_job().sleep("nap", 5)], strict=True)
+    assert (lab.work(5), bool(warnings_of(lab))) == ([outcome], outcome == "completed")
+
+
+def test_lambda_that_returns_a_record_is_told_to_pass_the_function(lab):
+    lab.start(lambda: current_job().step("read", lambda: Invoice("a")))
+    assert "pass a function with `-> Invoice` itself" in lab.queue.job(lab.id).error
+
+
+def test_clients_tokens_and_results_raise_no_alarm(lab):
+    def use(client, cache):
+        client.calls += 1
+        cache.append(client.calls)
+
+    def order():
+        job, client, cache = current_job(), Invoice("client"), []
+        now = job.step("now", datetime.now, UTC), job.step("id", uuid.uuid4)
+        for number in range(3):
+            with closing(sqlite3.connect(":memory:")) as connection:
+                job.step(f"use {number}", use, client, cache)
+                job.step(f"write {number}", ignore, connection, client, job, now, token=job.token)
+        job.sleep("nap", 5)
+
+    assert (lab.start(order, strict=True), lab.work(5), warnings_of(lab)) == (["asleep"], ["completed"], [])
+
+
+def test_argument_added_by_new_code_fails_no_strict_job(lab):
+    more = {}
+
+    def order():
+        current_job().step("pay", ignore, 5, **more)
+        current_job().sleep("nap", 5)
+
+    lab.start(order, strict=True)
+    more["currency"] = "EUR"
+    assert (lab.work(5), warnings_of(lab)) == (["completed"], [("arguments_changed", "pay")])
+
+
+def test_checksums_ignore_order_and_end_on_any_value():
+    loop = []
+    loop += [loop, loop]
+    assert checksums({"1": {"a": 1, "b": {8, 0}}}) == checksums({"1": {"b": {0, 8}, "a": 1}})
+    values = [loop, 10**5000, "\udc80", [0] * 100_000, [0] * 100_001, 1, "1", True, None]
+    assert len({checksums({"1": value})["1"] for value in values}) == len(values)
+
+
+def test_warnings_are_bounded_and_report_the_cut(lab):
+    def order():
+        for number in range(30):
+            current_job().step(f"pay {number}", ignore, current_job().attempt)
+        lab.do("mail", 2)
+
+    lab.start(order)
+    assert warnings_of(lab)[WARNINGS_MAX - 1 :] == [("arguments_changed", "pay 19"), ("too_many_warnings", "")]
+
+
+@pytest.mark.parametrize("strict", [False, True])
+@pytest.mark.parametrize("call", [lambda charge: charge(), lambda charge: current_job().step("s", lambda: [charge()])])
+def test_step_function_that_is_no_step_is_reported(lab, call, strict):
+    @callboard.step(max_attempts=1)
+    def charge():
+        lab.do("charged")
+
+    def order():
+        with suppress(Exception):
+            call(charge)
+
+    assert lab.start(order, strict=strict) == ["failed" if strict else "completed"]
+    assert (lab.did, warnings_of(lab)) == (([], []) if strict else (["charged"], [("step_options_ignored", "charge")]))
+
+
+def test_step_without_await_fails_the_job_before_the_next_step(lab):
+    async def order():
+        current_job().astep("charge", lab.do, "charged")
+        await current_job().astep("ship", lab.do, "shipped")
+
+    assert (lab.start(order), lab.did) == (["failed"], [])
+    assert "job.astep('charge') was never awaited" in lab.queue.job(lab.id).error
+
+
+def test_step_may_be_awaited_later_or_cancelled_before_it_begins(lab):
+    async def order():
+        later = current_job().astep("later", lab.do, "later")
+        await current_job().astep("first", lab.do, "first")
+        await later
+        asyncio.create_task(current_job().astep("never", lab.do, "never")).cancel()
+
+    assert (lab.start(order, strict=True), lab.did) == (["completed"], ["first", "later"])
+
+
+def test_tasks_left_at_the_return_push_their_children_and_report_their_steps(lab):
+    tasks = []
+
+    async def sign_up():
+        tasks.append(asyncio.create_task(current_job().arun("mail", as_job(lab.do).bind("mail"))))
+        await asyncio.sleep(0)
+        tasks.append(asyncio.create_task(current_job().astep("audit", asyncio.Event().wait)))
+
+    assert (lab.start(sign_up), lab.did, warnings_of(lab)) == (["completed"], ["mail"], [("step_abandoned", "audit")])
+
+
+def test_push_hooks_see_the_context_of_the_calling_task(lab, monkeypatch):
+    customer, child = ContextVar("customer", default=""), as_job(lambda name: name)
+
+    @contextmanager
+    def carry(_push):
+        lab.do(customer.get())
+        yield
+
+    async def one(name):
+        customer.set(name)
+        await current_job().arun(name, child.bind(name))
+
+    async def nightly():
+        await asyncio.gather(*map(one, "abc"))
+
+    monkeypatch.setattr(hooks, "around_push", [carry])
+    lab.start(nightly)
+    assert set(lab.did) == {"", "a", "b", "c"}
+
+
+@pytest.mark.parametrize("how", [lambda step: step, asyncio.gather])
+@pytest.mark.parametrize("strict", [False, True])
+def test_async_step_that_changes_the_state_is_reported(lab, how, strict):
+    async def answer(messages):
+        await asyncio.sleep(0)
+        messages.append("answer")
+
+    async def chat():
+        await how(current_job().astep("answer", answer, current_job().state.setdefault("messages", [])))
+
+    assert (lab.start(chat, serial="chat", strict=strict), lab.queue.state("chat"), warnings_of(lab)) == (
+        (["failed"], {}, []) if strict else
+        (["completed"], {"messages": ["answer"]}, [("state_changed_in_step", "answer")]))
+
+
+def test_other_task_may_change_the_state_during_a_step(lab):
+    async def chat():
+        messages, begun, added = current_job().state.setdefault("messages", []), asyncio.Event(), asyncio.Event()
+
+        async def read(_messages):
+            begun.set()
+            await added.wait()
+
+        task = asyncio.create_task(current_job().astep("read", read, messages))
+        await begun.wait()
+        messages.append("question")
+        added.set()
+        await task
+
+    assert (lab.start(chat, serial="chat"), lab.queue.state("chat")) == (["completed"], {"messages": ["question"]})
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_retry_later_in_a_handler_retries_the_step_or_warns(lab, strict):
+    def export():
+        try:
+            current_job().step("upload", lab.do, "upload", 1)
+        except ConnectionError:
+            current_job().step("alert", lab.do, "alert")
+            raise callboard.RetryLater(0)  # noqa: B904 - what is tested
+
+    assert lab.start(export, strict=strict)[-1] == ("completed" if strict else "failed")
+    assert warnings_of(lab) == [("step_not_retried", "upload")] * (not strict)
+
+
+@pytest.mark.parametrize("outage_s", [0, 9_000])
+def test_rescheduled_timeout_counts_from_its_stored_deadline(lab, outage_s):
+    async def auction():
+        count = 0
+        with suppress(TimeoutError):
+            async with asyncio.timeout(3_600) as limit:
+                while await current_job().areceive(f"bid {count}"):
+                    count += 1
+                    limit.reschedule(limit.when() + 60)
+        return count
+
+    lab.start(auction)
+    lab.clock.advance(3_000)
+    lab.send("bid 0")
+    lab.send("bid 1")
+    if not outage_s:
+        assert (lab.work(), lab.work(700)) == (["asleep"], [])
+    assert (lab.work(outage_s + 40), lab.finish()) == (["completed"], 2)
+
+
+def test_history_has_the_error_of_a_step_that_will_be_retried(lab):
+    lab.start(lambda: current_job().step("pay", callboard.step(lab.do, retry_after=600), "lapsed", 1))
+    (entry,) = read_history(lab.queue.store, lab.queue.store.job(lab.id)).entries
+    assert (entry.state, entry.error) == ("retrying", ("ConnectionError", "lapsed"))
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_same_arguments_in_a_replay_raise_no_alarm(lab, call):
+    lab.start(lambda: [CALLS[call](current_job(), "a"), current_job().sleep("nap", 5)], strict=True)
+    assert (lab.work(5), warnings_of(lab)) == (["completed"], [])
+
+
+def test_methods_of_clients_only_warn_and_records_that_steps_fill_raise_no_alarm(lab):
+    counter_class = dataclasses.make_dataclass("Counter", ["calls"], slots=True)
+
+    def order():
+        job, draft, counter = current_job(), {"name": "a"}, counter_class(0)
+        SHARED.calls += 1
+        job.step("global 1", SHARED.show)
+        job.step("secret 1", Gateway(uuid.uuid4().hex))
+        job.step("save", lambda: draft.update(id=7))
+        job.step("send", lambda: draft.update(sent=True))
+        job.step("count", Invoice.pay, counter)
+        job.step("read", ignore, counter)
+        job.sleep("nap", 5)
+
+    assert (lab.start(order, strict=True), lab.work(5)) == (["asleep"], ["completed"])
+    assert [name for _, name in warnings_of(lab)] == ["global 1", "secret 1"]
+
+
+def test_checksum_of_a_record_ignores_defaults_and_cached_values():
+    old = dataclasses.make_dataclass("Order", ["id"])(1)
+    new = dataclasses.make_dataclass("Order", [
+        "id", ("currency", str, "EUR"), ("tags", list, dataclasses.field(default_factory=list)),
+        ("loaded", int, dataclasses.field(default=0, compare=False))])(1, "eur".upper(), loaded=5)
+    new.cached = 7
+    assert checksums({"1": old}) == checksums({"1": new})
+
+
+def test_nested_call_is_reported_if_both_functions_share_a_decorator(lab):
+    retried = callboard.step(max_attempts=5)
+    inner = retried(ignore)
+    lab.start(lambda: current_job().step("outer", retried(lambda: [inner()])))
+    assert warnings_of(lab) == [("step_options_ignored", "ignore")]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_decorator_cannot_retry_a_transactional_step(lab, is_async):
+    @callboard.step(transaction=nullcontext)
+    def book(_db):
+        lab.do("book", 1)
+
+    @callboard.step(transaction=nullcontext)
+    async def abook(_db):
+        lab.do("book", 1)
+
+    @wraps(book)
+    def retrying():
+        with suppress(ConnectionError):
+            book()
+        book()
+
+    @wraps(abook)
+    async def aretrying():
+        with suppress(ConnectionError):
+            await abook()
+        await abook()
+
+    lab.start(lambda: asyncio.run(current_job().astep("s", aretrying)) if is_async else
+              current_job().step("s", retrying))
+    assert (lab.did, "a second time" in lab.queue.job(lab.id).error) == (["book"], True)
+
+
+def test_decorator_that_skips_a_transactional_step_is_named_as_the_cause(lab):
+    cached = wraps(callboard.step(ignore, transaction=nullcontext))(lambda: 5)
+    lab.start(lambda: current_job().step("s", cached))
+    assert "a decorator has skipped it" in lab.queue.job(lab.id).error
