@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.backends.executors.ports import providers
 
 if TYPE_CHECKING:
+    from callboard.backends.executors.engine_port import Engine
     from callboard.backends.executors.ports import Additions, ChildWorkflows
     from callboard.core.context import JobContext
     from callboard.core.durable.steps import FlowOfRun
@@ -25,10 +26,17 @@ _USED_BY_JOBS: Final = (
 
 def wire_executors() -> None:
     """Give the executors their providers."""
+    providers.engine = _engine
     providers.default_store = _default_store
     providers.preload = _preload
     providers.child_workflows = _child_workflows
     providers.running_workflow = _running_workflow
+
+
+def _engine() -> Engine:
+    from callboard.backends.durable import engine
+
+    return engine
 
 
 def _default_store() -> JobStore:

@@ -35,10 +35,13 @@ if TYPE_CHECKING:
     from callboard.backends.durable.step_calls import StepCall
     from callboard.backends.durable.stream_writer import StreamWriter
     from callboard.backends.durable.waits import Wait
+    from callboard.core.body import Body
     from callboard.core.context import JobContext
+    from callboard.core.definitions.definition import JobDefinition
     from callboard.core.durable.events import Reply
     from callboard.core.durable.state import Loaded
     from callboard.core.durable.steps import FlowOfRun, Verb
+    from callboard.core.records.jobs import StateSave
 
 _LAST_S: Final = 1.0
 """The time allowed for final writes after the job's time limit. It is shorter than the delay before the kill."""
@@ -322,6 +325,17 @@ class JobSteps(RunState):
         self.entity = self.entity or EntityState(self.memory, self.context.serial, self.context, loaded)
         return self.entity
 
+    def prepare_state(self, definition: JobDefinition, body: Body, *, may_defer: bool) -> None:
+        """Check that the loaded state is this tenant's. With `may_defer`, it may be saved with the job's outcome."""
+        if self.entity is not None:
+            self.entity.may_defer = may_defer
+            if tenant := self.context.tenant:
+                self.entity.check_tenant(definition, body, tenant.name)
+
+    def deferred_state(self) -> StateSave | None:
+        """Return the state that is to be saved with the job's outcome."""
+        return None if self.entity is None else self.entity.deferred
+
     def saved_result(self) -> bytes | None:
         """Load the state, and return the result that an earlier run of this job saved with it."""
         return self.load_state().saved_result if has_store() else None
@@ -406,6 +420,10 @@ class JobSteps(RunState):
             self.sleeping = None
             return self.execution.stopped
         return unwrapped(error)
+
+    def sleep_left_s(self) -> float | None:
+        """Return how long the job sleeps from now on, or None if its run does not end as a sleep."""
+        return self.sleeping.left_s() if self.sleeping and not (self.misuse or self.undone) else None
 
     def returned(self) -> None:
         """Check that a function which has returned may complete, and store its stream before the hooks go on."""
@@ -630,32 +648,6 @@ def steps_of_run(context: JobContext) -> JobSteps:
     return vars(context.report).setdefault("steps", JobSteps(context)) if found is None else found
 
 
-def steps_of_first_run(context: JobContext) -> JobSteps:
-    """Do as `steps_of_run` for a job that has nothing stored yet."""
-    steps = steps_of_run(context)
-    steps.memory.starts_empty = True
-    return steps
-
-
 def steps_begun(context: JobContext) -> JobSteps | None:
     """Return the run's steps, or None if it has used none."""
     return cast("JobSteps | None", getattr(context.report, "steps", None))
-
-
-def steps_at_end(context: JobContext) -> JobSteps | None:
-    """Record that the job's function has ended, and return `steps_begun`."""
-    vars(context.report)["has_ended"] = True
-    return steps_begun(context)
-
-
-def result_aside(context: JobContext, data: bytes) -> bytes:
-    """Store a large result, waiting for an unavailable store, and return its reference. Raises as `store_large`."""
-    from callboard.core.execution.large_results import store_large  # noqa: PLC0415 - few results are large
-
-    return steps_of_run(context).with_retries(lambda: store_large(store_of_jobs(), (context.job_id, context.token),
-                                                                  data))
-
-
-def throttle(job_id: str, after_s: float) -> None:
-    """Block all starts under the job's limit keys for `after_s` seconds."""
-    store_of_jobs().throttle(job_id, after_s)

@@ -12,7 +12,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar
 
 from callboard.backends.durable.step_memory import StepMemory, store_of_jobs
-from callboard.backends.executors.leftovers import Leftovers
+from callboard.backends.executors.engine_port import execution_of
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.interpreter import process_state
 from callboard.backends.interpreter.call_sites import has_cleanup, job_frames
@@ -35,7 +35,7 @@ from callboard.core.errors import (
 )
 from callboard.core.execution.error_groups import causes_of, parts_of
 from callboard.core.lifecycle import Event
-from callboard.core.records import ErrorRecord, JobState
+from callboard.core.records import JobState
 from callboard.core.text.printable import storable
 
 if TYPE_CHECKING:
@@ -55,63 +55,6 @@ _SLOW_S: Final = 1.0
 """Unwinding the job's function counts towards its sleep only if it takes longer than this: a clock may be frozen."""
 _FINAL_ENDS: Final = frozenset(event.value for event in (Event.FAIL, Event.FAIL_TO_HOOK, Event.QUARANTINE))
 _POOLS: Final = ("concurrent.futures.thread", "multiprocessing.pool")
-
-
-class Execution:
-    """The executor's run, as steps use it. By itself it serves the simulation, which has no executor."""
-
-    stopped: Exception | None = None
-    extra_s = 0.0
-    known_leftovers: Leftovers | None = None
-
-    @property
-    def executor(self) -> str:
-        """The kind of its worker process; empty if it runs in none."""
-        return ""
-
-    @property
-    def leftovers(self) -> Leftovers:
-        """What the run has started. All threads get the same object."""
-        found: Leftovers = self.known_leftovers or vars(self).setdefault("known_leftovers", Leftovers(self.executor))
-        return found
-
-    @property
-    def is_strict(self) -> bool:
-        """True if a warning fails the job."""
-        return False
-
-    @property
-    def is_failed_hook(self) -> bool:
-        """True if it runs the job's `failed()`, which is no replay."""
-        return False
-
-    @property
-    def records_arguments(self) -> bool:
-        """True if the steps' records have their arguments."""
-        return False
-
-    def describe_error(self, error: BaseException) -> ErrorRecord:
-        """Return an error as the executor would report it."""
-        return ErrorRecord(type(error).__name__, str(error))
-
-    def extend(self, extra_s: float) -> bool:
-        """Move the job's time limit. Return False if it can't be moved."""
-        del extra_s
-        return False
-
-    def before_program(self) -> None:
-        """Prepare for a subprocess that the job is about to start."""
-
-    def record_steps(self, names: str) -> None:
-        """Record the running steps where the node finds them if this process dies."""
-
-    def log_event(self, event: str, fields: dict[str, Any]) -> None:
-        """Send an event to the node's log."""
-
-
-def execution_of(context: JobContext) -> Execution:
-    """Return the run that has this context."""
-    return vars(context.report).get("run") or Execution()
 
 
 class Sleeping(NamedTuple):

@@ -21,10 +21,10 @@ from callboard.backends.executors.django_db import (
 from callboard.backends.executors.job_hooks import Around
 from callboard.backends.executors.job_runner import Batch, Ending, Runs, in_a_line, with_timeout_message
 from callboard.backends.executors.lifecycle_hooks import SLOT_VARIABLE, HookFailed, print_cause, start_child, stop_child
+from callboard.backends.executors.ports import providers
 from callboard.backends.executors.shared_memory import CELL_MAX_BYTES, CELL_READS, CHECK, MASK, REVOKED, SharedState
 from callboard.backends.executors.wire import READ_BYTES, FrameReader, FromChild, ToChild, frame
 from callboard.backends.interpreter import process_state
-from callboard.backends.interpreter.job_threads import follow_subprocesses, follow_threads
 from callboard.backends.interpreter.process_state import surroundings
 from callboard.backends.system import DONT_WAIT, NS, at_fork, boot_ns, fence, readable
 from callboard.core.definitions.hooks import hooks
@@ -156,8 +156,7 @@ class ChildBase:
 
     def start(self, inherited: Inherited) -> None:
         """Prepare for the first job. On failure the child exits, and the node tries another."""
-        follow_threads()
-        follow_subprocesses()
+        providers.engine().prepare_process()
         if uses_django():
             watch_connections()
         deadline_s = self._take_slot()

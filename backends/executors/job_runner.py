@@ -10,18 +10,9 @@ from contextlib import suppress
 from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.backends.durable.job_steps import (
-    result_aside,
-    steps_at_end,
-    steps_begun,
-    steps_of_first_run,
-    steps_of_run,
-    throttle,
-)
-from callboard.backends.durable.run_state import Execution
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.executors.engine_port import DurableRun, Execution
 from callboard.backends.executors.leftovers import left_running
-from callboard.backends.interpreter.async_timeouts import follow_timeouts, main_task, timeouts_of
+from callboard.backends.executors.ports import providers
 from callboard.backends.interpreter.statements import replaces_interruption
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import Body, plain_arguments, read_body
@@ -54,12 +45,12 @@ from callboard.core.text.terminal import last_drawn, plain_line
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
-    from callboard.backends.durable.job_steps import JobSteps
     from callboard.backends.executors.shared_memory import SharedState
     from callboard.core.definitions.definition import JobDefinition
     from callboard.core.records.jobs import StateSave
     from callboard.core.workflows.inputs import Input
 
+engine: Final = providers.engine()
 _PACKAGE: Final = __file__.rpartition("/backends/")[0]
 _OURS: Final = tuple(f"{_PACKAGE}/{path}" for path in (
     "backends/executors/", "backends/durable/", "backends/interpreter/", "core/definitions/definition.py", "testing/",
@@ -162,10 +153,9 @@ class Run(Execution):
         context = JobContext(
             id_after(job.id, self.index - batch.first), token, batch.definition.name, job.queue, job.attempt,
             job.losses, batch.timeout_s, self.started_ns / NS + batch.timeout_s, options.get("headers", {}), report,
-            options.get("tags", ()), steps_of_first_run if is_new else steps_of_run, options.get("tenant"),
+            options.get("tags", ()), engine.prepare_run(is_new=is_new), options.get("tenant"),
             job.at_most_once, options.get("serial"),
         )
-        follow_timeouts()  # a plain job may start an event loop of its own
         first: JobContext = vars(self).setdefault("made", context)
         return first
 
@@ -219,8 +209,8 @@ class Run(Execution):
         self.leftovers.programs.kill(only_awaited=True)
         pids, tasks = self.leftovers.programs.left, [task for task in self.leftovers.tasks if not task.done()]
         if pids or tasks:
-            steps_of_run(self.context).add_warning("left_running", self.definition.name,
-                                                   left_running("the job", pids, len(tasks)))
+            engine.steps_of_run(self.context).add_warning("left_running", self.definition.name,
+                                                          left_running("the job", pids, len(tasks)))
 
     def before_program(self) -> None:
         """See `Execution`."""
@@ -250,14 +240,14 @@ class Run(Execution):
             if returned is not None and hasattr(returned, "__await__"):
                 return self._awaited(returned)
             if self.made is not None or self.stopped is not None:
-                if (steps := steps_at_end(self.context)) is not None:
+                if (steps := engine.steps_at_end(self.context)) is not None:
                     steps.returned()
                 self._returned = (returned,)
                 if not self.within_hooks:
                     self.complete()
         except BaseException as error:
             self._end_programs()
-            if self.made is None or (steps := steps_at_end(self.made)) is None:
+            if self.made is None or (steps := engine.steps_at_end(self.made)) is None:
                 raise
             steps.end(cause := steps.behind(error), waits=not self.within_hooks)
             if cause is not error:
@@ -265,32 +255,30 @@ class Run(Execution):
             raise
         return returned
 
-    def steps(self) -> JobSteps | None:
+    def steps(self) -> DurableRun | None:
         """Return the run's durable steps, or None if it has used none."""
-        return None if self.made is None else steps_begun(self.made)
+        return None if self.made is None else engine.steps_begun(self.made)
 
     async def _awaited(self, returned: Awaitable[Any]) -> Any:
-        main_task.set(follow_timeouts())
-        if self.made is not None:
-            timeouts_of(self.made).all.clear()  # a hook's timeout is for this run alone
+        engine.enter_task(self.made)
         try:
             returned = await returned
             if self.made is not None or self.stopped is not None:
-                if (steps := steps_at_end(self.context)) is not None:
+                if (steps := engine.steps_at_end(self.context)) is not None:
                     await steps.areturned()
                 self._returned = (returned,)
                 if not self.within_hooks:
                     await self.acomplete()
         except BaseException as error:
             self._end_programs()
-            if self.made is None or (steps := steps_at_end(self.made)) is None:
+            if self.made is None or (steps := engine.steps_at_end(self.made)) is None:
                 raise
             await steps.aend(cause := steps.behind(error), waits=not self.within_hooks)
             if cause is not error:
                 raise cause from None
             raise
         finally:
-            main_task.set(None)
+            engine.leave_task()
         return returned
 
     def complete(self) -> None:
@@ -303,7 +291,7 @@ class Run(Execution):
         if (steps := self._steps_to_complete()) is not None and self._returned is not None:
             await steps.with_retries_async(functools.partial(steps.complete, self._encoder(*self._returned)))
 
-    def _steps_to_complete(self) -> JobSteps | None:
+    def _steps_to_complete(self) -> DurableRun | None:
         steps = self.steps()
         if self.stopped is not None:
             if steps is not None or self._is_cancelled or self.is_strict:
@@ -326,22 +314,21 @@ class Run(Execution):
     def _call(self) -> Any:
         if not self.body.options.get("serial") or self.job.step != _HANDLE:
             return self._call_function()
-        steps = steps_of_run(self.context)
+        steps = engine.steps_of_run(self.context)
         if self.definition.is_async:
             return self._call_serial_async(steps)
         return self._call_unless_saved(steps.with_retries(steps.saved_result))
 
-    async def _call_serial_async(self, steps: JobSteps) -> Any:
+    async def _call_serial_async(self, steps: DurableRun) -> Any:
         returned = self._call_unless_saved(await steps.asaved_result())
         return await returned if hasattr(returned, "__await__") else returned
 
     def _call_unless_saved(self, result: bytes | None) -> Any:
         """Call a serial job, unless an earlier run has saved its state and result."""
         self.result = result or None
-        if result is None and (entity := steps_of_run(self.context).entity):
-            entity.may_defer = self.batch.runs.reports_state and not self.job.at_most_once
-            if tenant := self.context.tenant:
-                entity.check_tenant(self.definition, self.body, tenant.name)
+        if result is None:
+            may_defer = self.batch.runs.reports_state and not self.job.at_most_once
+            engine.steps_of_run(self.context).prepare_state(self.definition, self.body, may_defer=may_defer)
         return self._call_function() if result is None else None
 
     def _call_function(self) -> Any:
@@ -364,7 +351,7 @@ class Run(Execution):
     def _refuse_replay(self) -> None:
         """Have nothing undone for arguments that an earlier run may have accepted."""
         if not self.job.first_run:
-            steps_of_run(self.context).has_unfit_arguments = True
+            engine.steps_of_run(self.context).has_unfit_arguments = True
 
     def read_inputs(self) -> None:
         """Load the arguments that are results of other jobs. Raises PermanentError, and as `inputs_of_job`."""
@@ -411,20 +398,15 @@ class Run(Execution):
             return  # a fork of the job has returned, and would overwrite the job's own result
         try:
             if not self._why_lost:
-                self.result = result_aside(self.context, data)
+                self.result = engine.result_aside(self.context, data)
         except TimeLimitExceeded:
             raise
         except Exception as error:  # noqa: BLE001 - the work is done: whatever this is, it must not be done again
             self._not_kept(error)
         if self._why_lost:
             with suppress(Exception):  # the work is done, and the result has the reason too
-                self._warn_of_lost_result()
-
-    def _warn_of_lost_result(self) -> None:
-        steps = steps_of_run(self.context)
-        steps.add_warning("result_lost", self.definition.name, "the job completed, but its result was not kept "
-                          f"(if nobody reads it, set result_ttl=0): {self._why_lost}")
-        steps.memory.write()
+                engine.store_warning(self.context, "result_lost", "the job completed, but its result was not kept "
+                                     f"(if nobody reads it, set result_ttl=0): {self._why_lost}")
 
     def _not_kept(self, error: Exception) -> None:
         """Handle a result that can't be stored.
@@ -443,7 +425,7 @@ class Run(Execution):
 
     def ending(self) -> Ending | bytes | None:
         """Return the outcome of a successful run: the bare result, unless that could overtake its messages."""
-        state = steps.entity.deferred if (steps := self.steps()) is not None and steps.entity is not None else None
+        state = None if (steps := self.steps()) is None else steps.deferred_state()
         if state or self.reported or (self.has_logged and self.result is not None):
             return Ending(EndKind.COMPLETED, result=self.result, state=state)
         return self.result
@@ -546,8 +528,8 @@ class Runs:
         if isinstance(error, Discard):
             return Ending(EndKind.CANCELLED)
         steps = run.steps()
-        if steps is not None and steps.sleeping and only_sleeps(error) and not (steps.misuse or steps.undone):
-            return Ending(EndKind.ASLEEP, snooze_s=steps.sleeping.left_s())
+        if steps is not None and (left_s := steps.sleep_left_s()) is not None and only_sleeps(error):
+            return Ending(EndKind.ASLEEP, snooze_s=left_s)
         ending = self._judge(run, error)
         if steps is not None and ending.error is not None and (replayed := steps.replayed_failures):
             kind, message, trace = ending.error[:3]
@@ -557,7 +539,7 @@ class Runs:
     def _judge(self, run: Run, error: BaseException) -> Ending:
         record = describe(error)
         permanent: tuple[type[BaseException], ...] = (PermanentError, *run.definition.permanent)
-        is_final = _failed_with_child(run, error)
+        is_final = run.is_strict and run.made is not None and engine.failed_with_child(run.made, error)
         error = decisive(error, permanent)
         if isinstance(error, Snooze):
             return self._snoozed(run, error, record)
@@ -580,7 +562,7 @@ class Runs:
         try:
             snooze_s = from_now(error.after, "Snooze(after)")
             if isinstance(error, Throttled) and run.body.options.get("limit"):
-                throttle(run.context.job_id, snooze_s)
+                engine.store_of_jobs().throttle(run.context.job_id, snooze_s)
             return Ending(EndKind.RAISED, record, snooze_s=snooze_s)
         except InvalidArgument as invalid:
             return Ending(EndKind.RAISED, error_record("InvalidArgument", str(invalid), record.traceback))
@@ -611,14 +593,6 @@ class Runs:
         except BaseException as failure:  # noqa: BLE001 - user code may raise anything; the job's own end counts
             run.log_event("job.retry_after_failed", {"error": in_a_line(failure)})
             return None
-
-
-def _failed_with_child(run: Run, error: BaseException) -> bool:
-    if not run.is_strict or (steps := run.steps()) is None:
-        return False
-    from callboard.backends.durable.child_waits import failed_for_good  # noqa: PLC0415 - few jobs have steps
-
-    return bool(failed_for_good(steps, error))
 
 
 def unfit(job: TakenJob, need: str, error: ErrorRecord) -> Ending:
@@ -731,4 +705,4 @@ def inputs_of_job(inputs: Mapping[str, Input]) -> dict[str, Any]:
     """Read the arguments of a workflow's job that are results of other jobs."""
     from callboard.core.workflows.workflow_results import read_from  # noqa: PLC0415 - only jobs of workflows need it
 
-    return read_from(store_of_jobs(), inputs)
+    return read_from(engine.store_of_jobs(), inputs)

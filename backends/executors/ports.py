@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
+    from callboard.backends.executors.engine_port import Engine
     from callboard.core.context import JobContext
     from callboard.core.durable.steps import FlowOfRun
     from callboard.core.ports import JobStore
@@ -70,6 +71,7 @@ class Additions(Protocol):
 class Providers:
     """The factories of these interfaces."""
 
+    engine: Callable[[], Engine]
     default_store: Callable[[], JobStore]
     preload: Callable[[], None]
     child_workflows: Callable[[], ChildWorkflows]

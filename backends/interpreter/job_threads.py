@@ -11,7 +11,8 @@ from importlib import import_module
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.durable.run_state import cleaning_up, current_step, execution_of, starts_cleanup
+from callboard.backends.durable.run_state import cleaning_up, current_step, starts_cleanup
+from callboard.backends.executors.engine_port import execution_of
 from callboard.backends.executors.programs import Programs, all_started
 from callboard.backends.interpreter.imported import imported
 from callboard.core.job import job_here, lend_job, run_for_job

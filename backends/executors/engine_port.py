@@ -1,0 +1,133 @@
+"""The port between the executors and the durable engine: what each may ask of the other."""
+# ruff: noqa: D102 - `backends/durable` has the only implementation, and documents it
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+from callboard.backends.executors.leftovers import Leftovers
+from callboard.core.records import ErrorRecord
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.core.body import Body
+    from callboard.core.context import JobContext
+    from callboard.core.definitions.definition import JobDefinition
+    from callboard.core.durable.steps import Steps
+    from callboard.core.errors import PermanentError
+    from callboard.core.ports import JobStore
+    from callboard.core.records.jobs import StateSave
+
+T = TypeVar("T")
+
+
+class DurableRun(Protocol):
+    """The steps and waits of one run, as its executor stops and ends them."""
+
+    misuse: PermanentError | None
+    has_unfit_arguments: bool
+
+    @property
+    def undone(self) -> str: ...
+    @property
+    def owes_refusal(self) -> bool: ...
+    @property
+    def replayed_failures(self) -> list[str]: ...
+    @property
+    def writes_at_completion(self) -> bool: ...
+    @property
+    def has_stopped_work(self) -> bool: ...
+
+    def saved_result(self) -> bytes | None: ...
+    async def asaved_result(self) -> bytes | None: ...
+    def prepare_state(self, definition: JobDefinition, body: Body, *, may_defer: bool) -> None: ...
+    def deferred_state(self) -> StateSave | None: ...
+
+    def stop(self, thread: int | None) -> None: ...
+    async def await_stopped(self) -> None: ...
+    def check_going(self) -> None: ...
+    def returned(self) -> None: ...
+    async def areturned(self) -> None: ...
+    def complete(self, result: Callable[[], bytes | None] | None) -> None: ...
+    def behind(self, error: BaseException) -> BaseException: ...
+    def end(self, error: BaseException, *, waits: bool) -> None: ...
+    async def aend(self, error: BaseException, *, waits: bool) -> None: ...
+    def sleep_left_s(self) -> float | None: ...
+
+    def add_warning(self, code: str, name: str, message: str) -> None: ...
+    def with_retries(self, ask: Callable[[], T]) -> T: ...
+    async def with_retries_async(self, ask: Callable[[], T]) -> T: ...
+
+
+class Engine(Protocol):
+    """The durable engine of this process."""
+
+    def prepare_process(self) -> None: ...
+    def prepare_run(self, *, is_new: bool) -> Callable[[JobContext], Steps]: ...
+    def enter_task(self, context: JobContext | None) -> None: ...
+    def leave_task(self) -> None: ...
+    def steps_of_run(self, context: JobContext) -> DurableRun: ...
+    def steps_begun(self, context: JobContext) -> DurableRun | None: ...
+    def steps_at_end(self, context: JobContext) -> DurableRun | None: ...
+    def failed_with_child(self, context: JobContext, error: BaseException) -> bool: ...
+    def store_warning(self, context: JobContext, code: str, message: str) -> None: ...
+    def result_aside(self, context: JobContext, data: bytes) -> bytes: ...
+    def store_of_jobs(self) -> JobStore: ...
+
+
+class Execution:
+    """The executor's run, as steps use it. By itself it serves the simulation, which has no executor."""
+
+    stopped: Exception | None = None
+    extra_s = 0.0
+    known_leftovers: Leftovers | None = None
+
+    @property
+    def executor(self) -> str:
+        """The kind of its worker process; empty if it runs in none."""
+        return ""
+
+    @property
+    def leftovers(self) -> Leftovers:
+        """What the run has started. All threads get the same object."""
+        found: Leftovers = self.known_leftovers or vars(self).setdefault("known_leftovers", Leftovers(self.executor))
+        return found
+
+    @property
+    def is_strict(self) -> bool:
+        """True if a warning fails the job."""
+        return False
+
+    @property
+    def is_failed_hook(self) -> bool:
+        """True if it runs the job's `failed()`, which is no replay."""
+        return False
+
+    @property
+    def records_arguments(self) -> bool:
+        """True if the steps' records have their arguments."""
+        return False
+
+    def describe_error(self, error: BaseException) -> ErrorRecord:
+        """Return an error as the executor would report it."""
+        return ErrorRecord(type(error).__name__, str(error))
+
+    def extend(self, extra_s: float) -> bool:
+        """Move the job's time limit. Return False if it can't be moved."""
+        del extra_s
+        return False
+
+    def before_program(self) -> None:
+        """Prepare for a subprocess that the job is about to start."""
+
+    def record_steps(self, names: str) -> None:
+        """Record the running steps where the node finds them if this process dies."""
+
+    def log_event(self, event: str, fields: dict[str, Any]) -> None:
+        """Send an event to the node's log."""
+
+
+def execution_of(context: JobContext) -> Execution:
+    """Return the run that has this context."""
+    return vars(context.report).get("run") or Execution()
