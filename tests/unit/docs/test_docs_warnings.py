@@ -8,7 +8,8 @@ from kit import ROOT
 
 from callboard.core.durable.events import REUSED
 
-GIVEN = re.compile(r'(?:(?:warn|add_warning|JobWarning)\(\s*|store_warning\(\S+ |"job\.warning", \{"code": )"([a-z_]+)",')
+GIVEN = re.compile(
+    r'(?:(?:warn|add_warning|JobWarning)\(\s*|store_warning\(\S+ |"job\.warning", \{"code": )"([a-z_]+)",')
 LISTED = re.compile(r"\| `([a-z_]+)`(?:,| \|)")
 
 
