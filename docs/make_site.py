@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[1]
 PACKAGES = {"bootstrap": "callboard"} | {name: f"callboard/{name}" for name in ("core", "actors", "backends")}
-PUBLISHED = re.compile(r"docs/(?!internals/).*|examples/.*|benchmarks/.*\.(md|png|svg)|(CHANGELOG|SECURITY)\.md")
+PUBLISHED = re.compile(r"docs/(?!internals/).*|examples/.*|benchmarks/.*\.(md|png|svg)|CHANGELOG\.md")
 CODE_OR_LINK = re.compile(r"^```.*?^```|`[^`\n]*`|\[(?P<text>[^][]*)\]\((?!\w+:)(?P<path>[^)#\s]+)(?P<anchor>[^)]*)\)",
                           re.DOTALL | re.MULTILINE)
 INDEX_ROW = re.compile(r"^\| \[([^]]+)\]\((\S+\.md)\) \| (.*) \|$", re.MULTILINE)
