@@ -54,6 +54,7 @@ def main() -> None:
     options = _options()
     path = options.output / "results.json"
     if not options.report:
+        check_idle(options.output, os.getloadavg()[0], os.cpu_count() or 1)
         options.output.mkdir(parents=True, exist_ok=True)
         names = [name for name in contenders.chosen(options.only) if not (name == "growth" and options.no_growth)]
         results = load(path) if options.add and path.exists() else Results()
@@ -73,6 +74,13 @@ def main() -> None:
         readme = HERE.parent / "README.md"
         readme.write_text(summary.update_readme(readme.read_text(), results))
     print(goals.table(results))
+
+
+def check_idle(output: Path, load_average: float, cores: int) -> None:
+    """Exit if the published results would be measured beside other work."""
+    if output.resolve() == HERE.resolve() and load_average > cores / 2:
+        sys.exit(f"the load is {load_average:.1f} on {cores} cores, and results are recorded only up to {cores / 2:g}: "
+                 "wait until the machine is idle, or measure for yourself with --output FOLDER")
 
 
 def _save(results: Results, places: Places, path: Path) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import runpy
 import shutil
 import signal
 import socket
@@ -387,3 +388,11 @@ def test_callboard_alone_is_measured_on_both_stores():
     names = [f"{store}, {executor}" for executor in ("thread", "process") for store in ("memory", "sqlite")]
     assert [row[0].strip() for row in rows] == names
     assert all(float(value.replace(",", "")) > 0 for row in rows for value in (row[1], *row[4:]))
+
+
+def test_results_are_not_recorded_under_load(tmp_path):
+    check_idle = runpy.run_path(str(ROOT / "benchmarks/run.py"))["check_idle"]
+    check_idle(ROOT / "benchmarks", 1.0, 2)
+    check_idle(tmp_path, 18.0, 2)
+    with pytest.raises(SystemExit, match="the load is 18"):
+        check_idle(ROOT / "benchmarks", 18.0, 2)
