@@ -27,7 +27,7 @@ def check_single_values(command: click.Command, args: list[str], parent: click.C
     for option in options:
         flag, values = option.opts[-1], list(dict.fromkeys(map(str, given.get(option.name or "", ()))))
         if not all(map(str.strip, values)):
-            raise click.UsageError(f"{flag} is empty: give it a value, or leave it out", context)
+            raise click.UsageError(f"{flag} takes a value that is not empty: give one, or leave it out", context)
         if len(values) > 1 and not option.multiple:
             raise click.UsageError(f"{flag} takes one value, but got {values[0]!r:.60} and {values[1]!r:.60}", context)
 

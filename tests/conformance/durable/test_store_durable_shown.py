@@ -81,6 +81,7 @@ class Shown(Days):
 
 @pytest.fixture
 def days(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> Shown:
+    monkeypatch.setattr(callboard.Client, "_fresh_statuses", lambda *_: {})
     monkeypatch.setattr(callboard.Client, "_ask_each", lambda *_: {})
     monkeypatch.setattr(callboard.Client, "_is_leaderless", lambda *_: False)
     monkeypatch.setattr(callboard.Client, "_live", lambda self: (tuple(self.store.sessions()), None))

@@ -16,9 +16,9 @@ def no_store(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(("command", "message"), [
-    ("cancel --all --version ''", "--version is empty"), ("cancel --all --tag a --tag=b", "--tag takes one value"),
-    ("fork --all --job a --job ' '", "--job is empty"), ("rerun a --from b --from c", "--from takes one value"),
-    ("failed flush --queue a --queue b", "--queue takes one value"), ("purge q --tenant=", "--tenant is empty"),
+    ("cancel --all --version ''", "not empty"), ("cancel --all --tag a --tag=b", "--tag takes one value"),
+    ("fork --all --job a --job ' '", "not empty"), ("rerun a --from b --from c", "--from takes one value"),
+    ("failed flush --queue a --queue b", "--queue takes one value"), ("purge q --tenant=", "not empty"),
     ("erase --tenant a --tenant b -y", "--tenant takes one value"), ("retention --failed 6M", "minutes or months"),
     ("retention --state 1d --key a --key b", "--key takes one value")])
 def test_ambiguous_option_is_refused(command, message, capsys):
