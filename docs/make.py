@@ -10,6 +10,7 @@ from pathlib import Path
 from lifecycle_page import document
 from reference_page import OPTIONS_HEAD, options_table, reference_page
 
+from callboard.backends.interpreter.patches import PATCHES
 from callboard.cli.starters import container, unit
 
 HERE = Path(__file__).parent
@@ -20,6 +21,21 @@ def jobs_page() -> str:
     text = (HERE / "jobs-reference.md").read_text()
     start = text.index(OPTIONS_HEAD)
     return text[:start] + options_table() + text[text.index("\n\n", start) + 1:]
+
+
+def with_rows(text: str, head: str, rows: list[tuple[str, ...]]) -> str:
+    """Return a page in which the table under this head has these rows."""
+    start = text.index(head)
+    lines = [head, "|---" * len(rows[0]) + "|", *(f"| {' | '.join(row)} |" for row in rows)]
+    return text[:start] + "\n".join(lines) + text[text.index("\n\n", start):]
+
+
+def patches_page() -> str:
+    """Return the page with the current table of patches."""
+    rows = [(f"`{name}`", patch.purpose, patch.if_disabled,
+             "; ".join(f"`{target.replace(':', '.')}.{'`, `'.join(names)}`" for target, names in patch.targets.items()))
+            for name, patch in PATCHES.items()]
+    return with_rows((HERE / "patches.md").read_text(), "| patch | purpose | if disabled | functions |", rows)
 
 
 def example_unit() -> str:
@@ -34,6 +50,7 @@ def example_container() -> str:
 
 
 PAGES = {"jobs-reference.md": jobs_page, "reference.md": reference_page, "internals/lifecycle.md": document,
+         "patches.md": patches_page,
          "../examples/deployment/callboard.service": example_unit,
          "../examples/deployment/Containerfile": example_container}
 

@@ -11,6 +11,7 @@ from callboard.backends.executors.aio import AsyncRunner, load_asyncio
 from callboard.backends.executors.app import import_app, import_django_urls
 from callboard.backends.executors.job_runner import in_a_line
 from callboard.backends.executors.lifecycle_hooks import start_node
+from callboard.backends.interpreter import patches
 from callboard.backends.interpreter.process_state import surroundings
 from callboard.backends.interpreter.thread_interrupt import watch_sleep
 from callboard.core.definitions.annotations import has_own_type
@@ -27,6 +28,7 @@ class AppSource(NamedTuple):
     modules: list[str]
     path: list[str]
     secrets: dict[str, list[str]]
+    disabled_patches: list[str]
 
 
 class PreparedApp(NamedTuple):
@@ -42,6 +44,7 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
     `is_first` says that no other process of this node has done so.
     """
     job_secrets.keep(source.secrets)
+    patches.configure(source.disabled_patches)
     surroundings.watch()
     watch_sleep()
     output.install()

@@ -10,7 +10,7 @@ import threading
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.durable.run_state import current_step
-from callboard.backends.interpreter.imported import imported
+from callboard.backends.interpreter.patches import install
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -21,17 +21,14 @@ _KILL_S: Final = 5.0
 _POLL_S: Final = 0.02
 """Nothing signals a stop to a driver's thread, and SQLite ignores an interrupt that comes before its statement."""
 _NO_SUCH_THREAD: Final = 1094
-_followed: Final[set[str]] = set()
 _cancelled: Final[dict[object, _SqliteCall]] = {}
 """By aiosqlite's connection: the call that still runs, though its task was cancelled."""
 
 
 def follow_async_drivers() -> None:
     """Patch these drivers, once they have been imported. Outside a step they behave as before."""
-    for name, method, wrap in (("aiomysql", "query", _killing), ("aiosqlite", "_execute", _interrupting)):
-        if name not in _followed and (driver := imported(name)) is not None:
-            _followed.add(name)
-            setattr(driver.Connection, method, wrap(getattr(driver.Connection, method)))
+    install("aiomysql:Connection", _killing)
+    install("aiosqlite:Connection", _interrupting)
 
 
 def _killing(query: Callable[..., Any]) -> Callable[..., Any]:

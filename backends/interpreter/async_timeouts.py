@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.durable.run_state import current_step
 from callboard.backends.interpreter.imported import imported
+from callboard.backends.interpreter.patches import install
 from callboard.core.job import job_here
 
 if TYPE_CHECKING:
@@ -20,7 +21,6 @@ if TYPE_CHECKING:
 _ANYIO: Final = "CancelScope._timeout"
 _CALLBACKS: Final = frozenset({"Timeout._on_timeout", "_release_waiter", "as_completed.<locals>._on_timeout",
                                "_AsCompletedIterator._handle_timeout", _ANYIO})
-_followed: Final[set[type]] = set()
 
 main_task: ContextVar[Task[Any] | None] = ContextVar("callboard_main_task", default=None)
 """The task that awaits the job's function."""
@@ -133,17 +133,16 @@ def follow_timeouts() -> Task[Any] | None:
     if asyncio is None:
         return None
     loop = asyncio._get_running_loop()  # noqa: SLF001 - the public one raises
-    kind: Any = asyncio.BaseEventLoop if loop is None or isinstance(loop, asyncio.BaseEventLoop) else loop.__class__
-    if kind not in _followed:  # asyncio has no hook for timers
-        _followed.add(kind)
-        kind.call_at = _reporting(kind.call_at, relative=False)
-        if kind is not asyncio.BaseEventLoop:  # whose call_later goes through call_at
-            kind.call_later = _reporting(kind.call_later, relative=True)
+    if loop is None or isinstance(loop, asyncio.BaseEventLoop):  # whose call_later goes through call_at
+        install("asyncio:BaseEventLoop", _reporting, owner=asyncio.BaseEventLoop)
+    else:
+        install("uvloop:Loop", _reporting, "call_at", owner=loop.__class__)
+        install("uvloop:Loop", functools.partial(_reporting, relative=True), "call_later", owner=loop.__class__)
     task: Task[Any] | None = None if loop is None else asyncio.current_task(loop)
     return task
 
 
-def _reporting(schedule: Callable[..., Any], *, relative: bool) -> Callable[..., Any]:
+def _reporting(schedule: Callable[..., Any], *, relative: bool = False) -> Callable[..., Any]:
     @functools.wraps(schedule)
     def schedule_for_job(loop: Any, *args: Any, **options: Any) -> Any:
         when, callback, *rest = args if args[1:] else (0.0, None)

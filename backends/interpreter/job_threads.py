@@ -15,6 +15,7 @@ from callboard.backends.durable.run_state import cleaning_up, current_step, star
 from callboard.backends.executors.engine_port import execution_of
 from callboard.backends.executors.programs import Programs, all_started
 from callboard.backends.interpreter.imported import imported
+from callboard.backends.interpreter.patches import install
 from callboard.core.job import job_here, lend_job, run_for_job
 
 if TYPE_CHECKING:
@@ -22,27 +23,19 @@ if TYPE_CHECKING:
 
     from callboard.core.context import JobContext
 
-_POOLS: Final = {
-    "concurrent.futures.thread": ("ThreadPoolExecutor", ("submit",)),
-    "multiprocessing.pool": ("ThreadPool", ("apply_async", "_map_async", "imap", "imap_unordered")),
-}
-"""The pool classes whose threads outlive a job, and their methods that accept work, by module."""
-_PROCESS_POOLS: Final = "concurrent.futures.process"
 _POPEN: Final[Any] = subprocess.Popen
 _SERVERS: Final = ("concurrent.futures.", "anyio.", "aiosqlite.")
-_followed: Final[set[str]] = set()
-_starts: Final[set[Callable[..., None]]] = set()
-"""Our replacements for Thread.start. A test may restore the original."""
 _in_background: Final = ContextVar("callboard_in_background", default=False)
 """True in a thread that is meant to outlive its job."""
 
 
 def follow_threads() -> None:
     """Patch threads and thread pools so that they inherit the current job."""
-    start = threading.Thread.start
-    if start in _starts:
-        return
+    install("threading:Thread", _lending)
+    _follow_pools()
 
+
+def _lending(start: Callable[..., None]) -> Callable[..., None]:
     @functools.wraps(start)
     def start_for_job(self: threading.Thread) -> None:
         thread, context = self, job_here()
@@ -53,9 +46,7 @@ def follow_threads() -> None:
             thread.run = MethodType(lambda _: work(), thread)  # type: ignore[method-assign]  # Sentry unbinds it
         start(thread)
 
-    _starts.add(start_for_job)
-    threading.Thread.start = start_for_job  # type: ignore[method-assign]  # Python offers no hook for it
-    _follow_pools()
+    return start_for_job
 
 
 def _serves_many(thread: threading.Thread) -> bool:
@@ -106,30 +97,23 @@ def _count_until_done(context: JobContext, future: Any) -> None:
 
 def _follow_pools() -> None:
     """Patch the thread pool classes that have been imported so far."""
-    for module, (name, methods) in _POOLS.items():
-        if module not in _followed and (found := imported(module)) is not None:
-            _followed.add(module)
-            pool = getattr(found, name)
-            for method in methods:
-                setattr(pool, method, _for_job(getattr(pool, method)))
+    install("concurrent.futures.thread:ThreadPoolExecutor", _for_job)
+    install("multiprocessing.pool:ThreadPool", _for_job)
 
 
 def follow_anyio() -> None:
     """Patch AnyIO's own thread pool, once it has been imported."""
-    if "anyio" not in _followed and imported("anyio") is not None:
-        _followed.add("anyio")
-        backend: Any = getattr(import_module("anyio._backends._asyncio"), "AsyncIOBackend", None)
-        if backend is not None:  # since AnyIO 4
-            backend.run_sync_in_worker_thread = classmethod(_for_job(backend.run_sync_in_worker_thread.__func__))
+    if imported("anyio") is not None:
+        import_module("anyio._backends._asyncio")
+        install("anyio._backends._asyncio:AsyncIOBackend", lambda method: classmethod(_for_job(method.__func__)))
 
 
 def follow_process_pools() -> None:
     """Have a stopped step wait for the work that it gave to a process pool, once those have been imported."""
-    if _PROCESS_POOLS in _followed or (module := imported(_PROCESS_POOLS)) is None:
-        return
-    _followed.add(_PROCESS_POOLS)
-    submit = module.ProcessPoolExecutor.submit
+    install("concurrent.futures.process:ProcessPoolExecutor", _counting)
 
+
+def _counting(submit: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(submit)
     def submit_for_step(*args: Any, **kwargs: Any) -> Any:
         future = submit(*args, **kwargs)
@@ -137,22 +121,14 @@ def follow_process_pools() -> None:
             _count_until_done(context, future)
         return future
 
-    module.ProcessPoolExecutor.submit = submit_for_step
+    return submit_for_step
 
 
 def follow_subprocesses() -> None:
     """Record which run and step start each subprocess, and wait for it. The audit hook does not give the process."""
-    if "subprocess" not in _followed and hasattr(_POPEN, "__mro__"):  # a test may have replaced it
-        _followed.add("subprocess")
-        _POPEN.__init__ = _starting(_POPEN.__init__)
-        _POPEN.wait, _POPEN.communicate = _waiting(_POPEN.wait), _waiting(_POPEN.communicate)
-
-
-def _follow_async_subprocesses() -> None:
-    if "asyncio.subprocess" not in _followed and (module := imported("asyncio.subprocess")) is not None:
-        _followed.add("asyncio.subprocess")
-        kind = module.Process
-        kind.wait, kind.communicate = _awaiting(kind.wait), _awaiting(kind.communicate)
+    if hasattr(_POPEN, "__mro__"):  # a test may have replaced it
+        install("subprocess:Popen", _starting, "__init__", owner=_POPEN)
+        install("subprocess:Popen", _waiting, "wait", "communicate", owner=_POPEN)
 
 
 def _programs_here() -> list[Programs]:
@@ -166,7 +142,7 @@ def _programs_here() -> list[Programs]:
 def _starting(start: Callable[..., None]) -> Callable[..., None]:
     @functools.wraps(start)
     def start_for_job(self: Any, *args: Any, **kwargs: Any) -> None:
-        _follow_async_subprocesses()
+        install("asyncio.subprocess:Process", _awaiting)
         if (context := job_here()) is not None:
             execution_of(context).before_program()
         start(self, *args, **kwargs)

@@ -19,6 +19,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.interpreter.imported import imported, is_importing
+from callboard.backends.interpreter.patches import LASTING, install
 from callboard.backends.system import at_fork, known
 
 if TYPE_CHECKING:
@@ -29,11 +30,6 @@ if TYPE_CHECKING:
 _chdir, _umask, _signal = os.chdir, os.umask, signal.signal
 _calls: Final = known(os, "fchdir") | known(signal, "setitimer", "ITIMER_REAL") | known(time, "tzset")
 _PLACE: Final[int] = sum(known(os, "O_PATH", "O_DIRECTORY").values())
-_LASTING: Final = (
-    "chroot", "nice", "setpriority", "setuid", "setgid", "seteuid", "setegid", "setreuid", "setregid", "setresuid",
-    "setresgid", "setgroups", "initgroups", "unshare",
-)
-"""Functions of `os` whose effects may be irreversible. A process that calls one is replaced."""
 
 
 class _Patch:
@@ -86,7 +82,7 @@ class ProcessState:
         self.watch_calls(socket, "setdefaulttimeout", _timeout)
         with suppress(ImportError):  # Windows has none
             self.watch_calls(import_module("resource"), "setrlimit", lambda *_: None)
-        for name in known(os, *_LASTING):
+        for name in LASTING:
             self.watch_calls(os, name, lambda *_: None)
 
     def watch_loaded(self) -> None:
@@ -130,7 +126,7 @@ class ProcessState:
                             self.changes[key] = functools.partial(_undo_refused, undo, type(error))
                 raise
 
-        setattr(module, name, _Patch(module, name, recording))
+        install(module.__name__, lambda _: _Patch(module, name, recording), name, owner=module)
         if function in os.supports_fd:
             os.supports_fd.add(getattr(module, name))
 

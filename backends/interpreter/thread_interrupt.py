@@ -8,6 +8,7 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.interpreter.patches import install
 from callboard.backends.system import WINDOWS
 from callboard.core.errors import TimeLimitExceeded
 
@@ -98,9 +99,9 @@ class _Sleep:
     It is not a function, which unlike the built-in would become a method when used as a class attribute.
     """
 
-    def __init__(self) -> None:
-        self._sleep = time.sleep
-        functools.update_wrapper(self, time.sleep)
+    def __init__(self, sleep: Callable[[float], None]) -> None:
+        self._sleep = sleep
+        functools.update_wrapper(self, sleep)
 
     def __call__(self, seconds: Any, /) -> None:
         target: Target | None = getattr(_here, "target", None)
@@ -119,7 +120,7 @@ class _Sleep:
 
 def watch_sleep() -> None:
     """Make time.sleep interruptible by time limits. Call before importing the app, which may keep a reference."""
-    time.sleep = _Sleep()
+    install("time", _Sleep)
 
 
 def interrupter() -> Callable[[type[BaseException]], None]:

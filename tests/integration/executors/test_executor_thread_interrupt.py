@@ -10,7 +10,7 @@ import time
 
 import pytest
 
-from callboard.backends.interpreter import thread_interrupt
+from callboard.backends.interpreter import patches, thread_interrupt
 from callboard.backends.interpreter.thread_interrupt import Target
 from callboard.core.errors import TimeLimitExceeded
 
@@ -104,11 +104,11 @@ except TimeLimitExceeded:
 
 
 @pytest.fixture
-def sleep(monkeypatch):
+def sleep():
     """time.sleep as jobs find it."""
-    monkeypatch.setattr(time, "sleep", time.sleep)
-    thread_interrupt.watch_sleep()
-    return time.sleep
+    with patches.temporary():
+        thread_interrupt.watch_sleep()
+        yield time.sleep
 
 
 def took_s(operation):

@@ -10,13 +10,16 @@ import pytest
 PROGRAM = """
 import sys, threading
 from importlib.machinery import SourceFileLoader
-from callboard.backends.interpreter import job_threads, process_state
+from callboard.backends.interpreter import job_threads, patches, process_state
 from callboard.backends.durable import run_state
 from callboard.backends.interpreter.process_state import ProcessState
 
 name = sys.argv[1]
 assert name not in sys.modules
 begun, looked, load = threading.Event(), threading.Event(), SourceFileLoader.exec_module
+
+def patched():
+    return {owner.__module__ for owner, _ in patches._installed if isinstance(owner, type)}
 
 def slowly(loader, module):
     if module.__name__ == name:
@@ -34,13 +37,13 @@ assert not process_state.forget_running() and not run_state.in_loop()
 process_state.forget_closed()
 around.after_job()
 job_threads._follow_pools()
-assert name not in around._watched | job_threads._followed
+assert name not in around._watched | patched()
 looked.set()
 importing.join()
 around.after_job()
 job_threads._follow_pools()
 name = name.removesuffix(".events")
-assert name in around._watched | job_threads._followed, "it is seen to once it is whole"
+assert name in around._watched | patched(), "it is seen to once it is whole"
 """
 
 
