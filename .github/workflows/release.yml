@@ -17,7 +17,7 @@ jobs:
     steps:
       - run: >-
           apt-get update && apt-get install -y --no-install-recommends
-          ca-certificates chromium chromium-driver fonts-inter git make procps python3 python3-venv
+          ca-certificates chromium chromium-driver ffmpeg fonts-inter git make procps python3 python3-venv
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0

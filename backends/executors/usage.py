@@ -101,5 +101,5 @@ class UsageWatch:
 
     def add_programs(self, event: ChildEvent) -> None:
         """Raise the peak in a child's own report to that of its programs, which only the node has seen."""
-        if event.token in self._fields and isinstance(own := event.fields.get("peak_bytes"), int):
+        if event.token and event.token in self._fields and isinstance(own := event.fields.get("peak_bytes"), int):
             event.fields["peak_bytes"] = max(own, self._fields[event.token].get("peak_bytes", 0))

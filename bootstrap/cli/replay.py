@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 @common_options
 def replay(job_id: str | None, *, check: bool, every: bool, debug: bool, trace: bool, as_json: bool,
            **flags: Any) -> int:
-    """Run a stored job in this process, or check new code against all, without writing to the store.
+    """Run a stored job here, or check new code against all. Writes nothing.
 
     \b
       callboard replay 01893... --app myapp.jobs

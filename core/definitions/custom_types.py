@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import typing
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
@@ -60,8 +59,8 @@ def converter_for(annotation: object) -> Converter | None:
 
 def plain_number(value: Any) -> Any:
     """Return a numpy scalar as the equal bool, int or float, and any other value as it is."""
-    generic = getattr(sys.modules.get("numpy"), "generic", None)
-    if generic is None or not isinstance(value, generic) or value.__class__ in converters:
+    if value.__class__ in converters or not any(
+            base.__name__ == "generic" and base.__module__ == "numpy" for base in type(value).__mro__):
         return value
     number = value.item() if value.dtype.kind in "biuf" else None  # a timedelta64 is an integer too, without its unit
     return number if isinstance(number, (int, float)) else value  # a longdouble has no equal float
