@@ -21,8 +21,6 @@ from callboard.backends.durable.run_state import current_step
 from callboard.backends.durable.tool_context import tracker_of
 from callboard.core.checks import from_now
 from callboard.core.durable.approvals import Prompt
-from callboard.core.durable.memory import FIRST_ID, PROMPT
-from callboard.core.durable.steps import OURS
 from callboard.core.errors import PayloadTooLarge, Unserialisable
 from callboard.core.execution.error_groups import parts_of
 from callboard.core.execution.retry_advice import allow_retry_of_account_error, attach_advice
@@ -37,8 +35,6 @@ if TYPE_CHECKING:
 
     from callboard.core.definitions.step_policy import StepOptions
 
-_EFFECTS: Final = f"{OURS}effects "
-_RETRACTED: Final = f"{OURS}retracted "
 _TOKENS_MAX: Final = 1 << 53
 _LABEL_MAX: Final = 170
 _TEXT_MAX: Final = 8_000
@@ -129,7 +125,7 @@ class AgentRun:
     def _numbered(self, label: str, digest: bytes) -> str:
         memory, skipped = self._steps.memory, ""
         free = (name for number in itertools.count(1) if (name := f"{label}.{number}") not in self._steps.names)
-        while (stored := memory.find(PROMPT + (name := next(free)))) is not None:
+        while (stored := memory.prompts.get(name := next(free))) is not None:
             if stored == digest:
                 return name
             skipped = skipped or name
@@ -137,7 +133,7 @@ class AgentRun:
             self.refuse(f"the agent run {skipped!r} had another prompt when this job last ran, so its stored answers "
                         "may not fit: take what changes in the prompt from a step, or give the run a `run_name` "
                         f"({skipped!r} goes on with those answers)")
-        memory.add(PROMPT + name, digest)
+        memory.prompts.put(name, digest)
         return name
 
     @property
@@ -209,7 +205,7 @@ class AgentRun:
                     record_usage(used)
 
         def replay() -> None:
-            if not has_run and (stored := self._steps.memory.find(_EFFECTS + name)):
+            if not has_run and (stored := self._steps.memory.effects.get(name)):
                 changes, used = json.loads(stored)
                 if used is not None:
                     usage.restore(used)
@@ -231,9 +227,9 @@ class AgentRun:
     def _store_effects(self, name: str, changes: object, usage: object) -> None:
         """Add an entry beside the step's result, whose form older nodes rely on. It is written no later than that."""
         try:
-            self._steps.memory.add(_EFFECTS + name, json.dumps([changes, usage]).encode() if changes or usage else b"")
+            self._steps.memory.effects.put(name, json.dumps([changes, usage]).encode() if changes or usage else b"")
         except PayloadTooLarge:  # a replay reports it
-            self._steps.memory.add(_EFFECTS + name, json.dumps([None, usage]).encode())
+            self._steps.memory.effects.put(name, json.dumps([None, usage]).encode())
 
     async def sleep(self, seconds: float) -> None:
         """Sleep without holding a slot, where the job can."""
@@ -262,9 +258,9 @@ class AgentRun:
         """Roll back the text of the model's last response, which the agent has not accepted."""
         memory, stream = self._steps.memory, self._steps.stream
         for name in self._response_steps:
-            if self.streams and stream is not None and not memory.knows(_RETRACTED + name):
+            if self.streams and stream is not None and not memory.retracted.has(name):
                 stream.retract(name)
-                memory.add(_RETRACTED + name, b"1")
+                memory.retracted.put(name, b"1")
 
     async def approvals(self, calls: Sequence[ToolCall]) -> list[Verdict]:
         """Ask about all calls at once, and return which are approved."""
@@ -288,7 +284,7 @@ class AgentRun:
     async def _ask(self, call: ToolCall) -> str:
         # A workflow's jobs share their events, and an approval must hold for these arguments only.
         name = self._question_name(call)
-        job_id = (self._steps.memory.find(FIRST_ID) or b"").decode() or self._job.job_id  # a fork keeps its approvals
+        job_id = self._steps.memory.first_id.get() or self._job.job_id  # a fork keeps its approvals
         event = f"approve {printable(call.tool)[:64]} {digest_of(f'{job_id} {name}')}"
 
         async def ask() -> None:

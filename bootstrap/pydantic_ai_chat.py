@@ -12,7 +12,6 @@ from pydantic_ai import messages as ai
 from pydantic_core import to_json
 
 from callboard.backends.durable.job_steps import steps_of_run
-from callboard.core.durable.steps import OURS
 from callboard.core.errors import InvalidArgument
 from callboard.core.job import current_job
 
@@ -50,9 +49,8 @@ def chat_history(max_bytes: int = 200_000) -> Generator[list[ai.ModelMessage]]:
     history = ModelMessagesTypeAdapter.validate_json(steps.state().get(_KEY, b"[]"))
     entity = steps.load_state()
     steps.load()
-    entry = f"{OURS}chat turn"  # not the job's id, which may be used again
-    turn_id = (steps.memory.find(entry) or b"").decode() or uuid.uuid4().hex
-    steps.memory.add(entry, turn_id.encode())
+    turn_id = steps.memory.chat_turn.get() or uuid.uuid4().hex
+    steps.memory.chat_turn.set(turn_id)
     if _KEY not in entity.kept:  # this job's earlier runs are replayed
         history = [one for one in history if (one.metadata or {}).get(_TURN) != turn_id]
     history, is_finished = _latest(history, max_bytes), False

@@ -31,9 +31,7 @@ from callboard.backends.interpreter.async_tasks import (
 )
 from callboard.backends.interpreter.async_timeouts import Timeout, main_task, timeouts_of
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.durable import memory
 from callboard.core.durable.events import Awaited, WaitKind
-from callboard.core.durable.memory import pack_numbers
 from callboard.core.errors import Asleep, StaleToken, StoreUnavailable
 from callboard.core.execution.error_groups import causes_of, parts_of
 from callboard.core.kv.values import NUMBER_MAX
@@ -156,7 +154,7 @@ class Scheduler:
             return False
         return (main is not None and len(self._names) == 1 and main in self._names and not main.cancelling()
                 and not state.stopped_attempts and state.ending() is None
-                and self._memory.numbers(memory.CALLS)[0] <= state.calls and is_settled(self._loop))
+                and self._memory.calls.get() <= state.calls and is_settled(self._loop))
 
     async def turn(self, wait: Wait, *, is_live: bool = False) -> None:
         """Wait until the job may have the outcome, or a step may begin its next attempt."""
@@ -184,7 +182,8 @@ class Scheduler:
         timed_out = any(type(one) is TimeoutError and isinstance(one.__context__, asyncio.CancelledError)
                         and not self._state.is_failure(one) for one in causes_of(error).values())
         if timed_out and (key := self._timeouts.last_fired):
-            self._memory.drop(memory.ORDER + key, memory.DEADLINE + key)
+            self._memory.order.drop(key)
+            self._memory.deadlines_ms.drop(key)
 
     def is_only_task(self) -> bool:
         """Return True if the job has no task but the current one."""
@@ -200,12 +199,12 @@ class Scheduler:
                 self._state.warn("step_abandoned", step.name,
                                  f"the job returned before its step {step.name!r} had ended, so that step is "
                                  "cancelled: await its task, or cancel it yourself")
-        if children := [turn.wait for turn in self._turns if turn.wait.prefix == memory.CHILD and not turn.is_over]:
+        if children := [turn.wait for turn in self._turns if turn.wait.primitive == "run" and not turn.is_over]:
             await self._state.with_retries_async(self._memory.read)
             self._state.load()
             await self._state.with_retries_async(partial(self._waits.prepare, children))
             for child in children:
-                if child.error is not None and not self._memory.knows(memory.PUSHED + child.name):
+                if child.error is not None and not self._memory.pushed.has(child.name):
                     raise child.error
 
     async def close(self, *, finish_steps: bool) -> None:
@@ -284,7 +283,7 @@ class Scheduler:
         self._state.concurrent |= not self._is_alone()
         while self._ready and self._ready[0][-1].is_over:
             heapq.heappop(self._ready)
-        if any(turn.wait.prefix for turn in self._new) and self._is_stopping():
+        if any(turn.wait.primitive != "step" for turn in self._new) and self._is_stopping():
             return False  # a child may be the fallback of a stopped step
         if self._new:
             if not await self._prepare() and not self._timeouts.all:
@@ -344,8 +343,8 @@ class Scheduler:
                 self._enqueue(turn, rank, is_live=turn.is_live)
 
     def _enqueue(self, outcome: _Turn | Timeout, rank: Rank, *, is_live: bool) -> None:
-        is_live = is_live or not self._memory.knows(memory.ORDER + outcome.key)
-        rank = rank if is_live else self._memory.numbers(memory.ORDER + outcome.key)
+        is_live = is_live or not self._memory.order.has(outcome.key)
+        rank = rank if is_live else self._memory.order.get(outcome.key)
         heapq.heappush(self._ready, (is_live, rank, next(self._count), outcome))
 
     def _is_time_to_poll(self) -> bool:
@@ -368,7 +367,7 @@ class Scheduler:
 
     def _is_replaying(self, calls: int | None) -> bool:
         """Return True if the job is still on its way to a call that it had made by this point in an earlier run."""
-        behind = (self._memory.numbers(memory.CALLS)[0] if calls is None else calls) - self._state.calls
+        behind = (self._memory.calls.get() if calls is None else calls) - self._state.calls
         if behind <= self._skipped_calls:
             return False
         if not self._closing and self._is_busy(to_sleep=False):
@@ -431,7 +430,7 @@ class Scheduler:
         """Name each timeout after a step or wait within it, and fire those that have none."""
         for timeout in self._timeouts.all:
             if timeout.until_ms is not None and timeout.is_over and not timeout.fired:
-                self._memory.drop(memory.DEADLINE + timeout.key)  # its block has ended in time
+                self._memory.deadlines_ms.drop(timeout.key)  # its block has ended in time
         self._timeouts.all = [one for one in self._timeouts.all if not one.is_over]
         for timeout in self._own_timeouts():
             if not timeout.is_named and timeout.task is not None:
@@ -446,18 +445,18 @@ class Scheduler:
         for name in sorted(within.names - timeout.names):
             self._ordinals[name] += 1
             key = f"timeout {self._ordinals[name]} {name}"
-            if not timeout.key or self._memory.knows(memory.DEADLINE + key) or self._memory.knows(memory.ORDER + key):
+            if not timeout.key or self._memory.deadlines_ms.has(key) or self._memory.order.has(key):
                 timeout.key = key
         timeout.names |= within.names
         # A branch that is still busy may have been the first one in an earlier run.
         timeout.is_named = bool(timeout.key) and not within.busy
-        timeout.until_ms = self._memory.numbers(memory.DEADLINE + timeout.key)[0] or None
+        timeout.until_ms = self._memory.deadlines_ms.get(timeout.key) or None
         if timeout.until_ms is not None:
             timeout.resume(self._loop.time() + (timeout.until_ms - self._memory.now_ms()) / 1000)
         elif timeout.key and timeout.extends_stored:  # the deadline from which it was computed is dropped
             timeout.until_ms = self._deadline_ms(timeout, self._memory.now_ms())
-            self._memory.add(memory.DEADLINE + timeout.key, pack_numbers(timeout.until_ms))
-        if timeout not in self._queued and self._memory.knows(memory.ORDER + timeout.key):
+            self._memory.deadlines_ms.put(timeout.key, timeout.until_ms)
+        if timeout not in self._queued and self._memory.order.has(timeout.key):
             self._queued.add(timeout)
             self._enqueue(timeout, (0, 0), is_live=False)
 
@@ -501,7 +500,7 @@ class Scheduler:
             waits = [turn.wait for turn in self._waiting if not turn.is_over]
             if not waits or self._is_busy(to_sleep=True):
                 return False
-            if waits[0].prefix == memory.TAKE and self._is_alone():
+            if waits[0].primitive == "take" and self._is_alone():
                 await self._state.with_retries_async(waits[0].wait_in_slot)
                 self._sort_waiting()
                 if self._ready or self._changed.is_set():
@@ -530,7 +529,7 @@ class Scheduler:
         now_ms, deadlines = self._waits.seen.now_ms, list[Awaited]()
         for timeout in self._named_timeouts():
             timeout.until_ms = self._deadline_ms(timeout, now_ms)
-            self._memory.add(memory.DEADLINE + timeout.key, pack_numbers(timeout.until_ms))
+            self._memory.deadlines_ms.put(timeout.key, timeout.until_ms)
             deadlines.append(Awaited(WaitKind.TIME, f"timeout of {min(timeout.names)}", now_ms, timeout.until_ms,
                                      self._state.context.job_id))
         return deadlines

@@ -6,7 +6,7 @@ import re
 from functools import lru_cache
 from hashlib import sha256
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from callboard.backends.durable.step_memory import store_of_jobs
 from callboard.backends.durable.waits import Checkpoint, Wait
@@ -14,16 +14,14 @@ from callboard.backends.executors.ports import providers
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import read_body
-from callboard.core.durable import memory
 from callboard.core.durable.children import Link, only_job_of, put_link
 from callboard.core.durable.dependents import has_completed_sagas, is_ending, put_dependent, put_mark
 from callboard.core.durable.ending import Dependent, Mark, Role
 from callboard.core.durable.events import Awaited, WaitKind
-from callboard.core.durable.memory import Begun, pack_numbers
+from callboard.core.durable.memory import Begun
 from callboard.core.durable.sagas import COMPENSATIONS_MAX, put_undo
 from callboard.core.durable.slot_wait import SlotWait
 from callboard.core.durable.step_arguments import checksums, child_arguments
-from callboard.core.durable.steps import OURS
 from callboard.core.errors import InvalidArgument, JobFailed, ResultLost
 from callboard.core.execution.error_groups import parts_of
 from callboard.core.execution.result import decode_result, encode_returned
@@ -45,8 +43,6 @@ if TYPE_CHECKING:
     from callboard.backends.executors.stop_signal import NodeStopSignal
     from callboard.core.records import JobRecord, NewJob
 
-_DISCARDED: Final = f"{OURS}discarded "
-"""The prefix, before a child's name, of its id once the job has given it up."""
 
 
 def _turn_kept(state: RunState) -> list[Put]:
@@ -61,7 +57,7 @@ def _slot_wait(_name: str) -> SlotWait:
 class Child(Checkpoint):
     """A call of `job.run`."""
 
-    prefix = memory.CHILD
+    primitive = "run"
     begins_unread = True
 
     def __init__(self, call: Call, what: Any, options: Mapping[str, Any]) -> None:
@@ -78,7 +74,7 @@ class Child(Checkpoint):
     def restore(self) -> None:
         """See `Wait`. It stays new until its push is known to have arrived."""
         super().restore()
-        self.is_new = not self.has_outcome and self.memory.find(memory.PUSHED + self.name) is None
+        self.is_new = not self.has_outcome and self.memory.pushed.get(self.name) is None
 
     def begin(self, now_ms: int) -> None:
         """Push the child."""
@@ -87,27 +83,27 @@ class Child(Checkpoint):
                                providers.child_workflows().new_id(self.state.context))
         self._pushed_name = providers.child_workflows().push(self.begun.child, self._what, self.state.context,
                                                              self._options, self._link)
-        self.memory.add(memory.PUSHED + self.name, self.begun.pack())
+        self.memory.pushed.put(self.name, self.begun)
         self.is_new = False
 
     def _link(self, last_step: str, jobs: Sequence[NewJob]) -> bool:
         """Store the child's id, so that no run pushes a second one. Return True if that write has pushed `jobs`."""
         own, *inherited = self.memory.boxes
-        self.memory.add(memory.CHILD + self.name, self.begun.pack(),
-                        put_link(Link(self.begun.child, self.job_id, self.name, [*inherited, own], last_step)))
+        link = Link(self.begun.child, self.job_id, self.name, [*inherited, own], last_step)
+        self.memory.waits("run").put(self.name, self.begun, put_link(link))
         self._start()
-        if jobs and self.memory.write_with_jobs(memory.PUSHED + self.name, self.begun.pack(), jobs):
+        if jobs and self.memory.write_with_jobs(self.memory.pushed.key(self.name), self.begun.pack(), jobs):
             return True
         self.memory.write()
         return False
 
     def _start(self, *moves: Move) -> None:
         bound = self._dependent(Role.BOUND) if self._policy == "cancel" else []
-        self.memory.add(memory.LIVE + self.name, pack_numbers(*self.state.context.token), *bound, *moves)
+        self.memory.seen_alive.put(self.name, self.state.context.token, *bound, *moves)
 
     def _dependent(self, role: Role) -> list[Put]:
         """Return the writes that make the job's end wait for this child."""
-        number = len(self.memory.names(memory.CHILD))
+        number = len(self.memory.waits("run").names())
         return [put_dependent(Dependent(self.begun.child, self.job_id, role, number, self.state.strict)),
                 *_turn_kept(self.state)]
 
@@ -120,12 +116,13 @@ class Child(Checkpoint):
             self.state.add_warning("child_not_undone", self.name, (
                 f"the job does not use its child {self.name!r}, which has completed work that stays: with "
                 "strict=True on this job, the child's compensations run"))
-        self.memory.add(_DISCARDED + self.name, child.encode(), *self._dependent(Role.DISCARDED),
-                        put_mark(self.job_id, Mark.DISCARDS), put_saga(self.job_id, 0), Move(child, Event.CANCEL))
+        self.memory.discarded.put(self.name, child, *self._dependent(Role.DISCARDED),
+                                  put_mark(self.job_id, Mark.DISCARDS), put_saga(self.job_id, 0),
+                                  Move(child, Event.CANCEL))
 
     @property
     def _is_discarded(self) -> bool:
-        return self.memory.find(_DISCARDED + self.name) == self.begun.child.encode()
+        return self.memory.discarded.has(self.name) and self.memory.discarded.get(self.name) == self.begun.child
 
     def children(self) -> Sequence[str]:
         """See `Wait`."""
@@ -136,14 +133,14 @@ class Child(Checkpoint):
         if self.is_new:
             return
         if self.begun.child not in seen.ended:
-            self.memory.add(memory.LIVE + self.name, pack_numbers(*self.state.context.token))
+            self.memory.seen_alive.put(self.name, self.state.context.token)
             return
         child, is_undone = self.begun.child, self.state.strict and self._is_discarded
         state = self._state_when_gone() if (record := seen.ended[child]) is None else record.state
         if (state is JobState.COMPLETED and not is_undone) or not self._is_retried():
             return
         if state is JobState.FAILED and not is_undone and not self._has_only_cancelled_jobs():
-            self.memory.drop(_DISCARDED + self.name)
+            self.memory.discarded.drop(self.name)
             self._warn_of_lost_jobs()
             self._start(Move(child, Event.REOPEN))
             self.memory.write()
@@ -151,7 +148,7 @@ class Child(Checkpoint):
             if self._policy == "cancel":
                 self.discard(seen)
             self.begun, self.is_new = Begun(0), True
-            self.memory.drop(memory.PUSHED + self.name)
+            self.memory.pushed.drop(self.name)
         del seen.ended[child]
 
     def _state_when_gone(self) -> JobState:
@@ -180,7 +177,7 @@ class Child(Checkpoint):
 
     def _is_retried(self) -> bool:
         """Return True if the job has failed permanently since it last saw the child alive."""
-        return self.state.was_retried_since(self.memory.numbers(memory.LIVE + self.name))
+        return self.state.was_retried_since(self.memory.seen_alive.get(self.name))
 
     def rank(self, seen: Seen) -> Rank | None:
         """See `Wait`."""
@@ -243,7 +240,7 @@ class Child(Checkpoint):
     def _await_undo(self) -> None:
         """Make the job's end wait for a failed child that is still being undone."""
         if self._policy != "cancel" and is_ending(store_of_jobs(), self.begun.child):
-            self.memory.add(memory.CHILD + self.name, self.begun.pack(), *self._dependent(Role.FAILED))
+            self.memory.waits("run").put(self.name, self.begun, *self._dependent(Role.FAILED))
             self.memory.write()
 
     def value(self) -> Any:
@@ -257,13 +254,13 @@ def failed_for_good(state: RunState, error: BaseException) -> list[str]:
     names = [name for part in parts_of(error) if isinstance(part, JobFailed | ResultLost)
              for name in state.calls_that_raised(part)]
     return [name for name in names if attempt.isdisjoint(map(int, re.findall(r"\d+", name)))
-            and any(state.memory.knows(prefix + name) for prefix in (memory.CHILD, memory.FIRST))]
+            and (state.memory.waits("run").has(name) or state.memory.waits("first").has(name))]
 
 
 class Compensation(Wait):
     """`job.compensate`. It is over at once, and takes its turn like a wait so that a replay keeps the order."""
 
-    prefix = memory.UNDO
+    primitive = "undo"
 
     def __init__(self, call: Call, what: Any, options: Mapping[str, Any]) -> None:
         """Hold the compensating job and its options until `take`."""
@@ -280,23 +277,23 @@ class Compensation(Wait):
     def take(self, seen: Seen) -> None:
         """Store the job to push. Raises as a push."""
         del seen
-        state, is_known = self.state, self.memory.knows(self.prefix + self.name)
+        state, is_known = self.state, self.memory.waits("undo").has(self.name)
         if is_known and self.call.outer is None:
             state.check_arguments(self.call)
         else:  # each attempt of an enclosing step may make something else
             job = providers.child_workflows().compensation(self._what, state.context, self._options)
             digest = sha256(ascii((job.name, read_body(job.body).arguments)).encode()).hexdigest()[:16]
-            if not self.memory.knows(entry := f"{memory.REGISTERED}{digest} {self.name}"):
+            if not self.memory.registered.has(entry := f"{digest} {self.name}"):
                 self._register(self._free_name() if is_known else self.name, job)
                 if self.call.outer is not None:
-                    self.memory.add(entry, b"+")
+                    self.memory.registered.put(entry, b"+")
         self.memory.write()
 
     def _free_name(self) -> str:
-        return next(name for n in count(2) if not self.memory.knows(self.prefix + (name := f"{self.name} (try {n})")))
+        return next(name for n in count(2) if not self.memory.waits("undo").has(name := f"{self.name} (try {n})"))
 
     def _register(self, name: str, job: NewJob) -> None:
-        state, number = self.state, len(self.memory.names(self.prefix)) + 1
+        state, number = self.state, len(self.memory.waits("undo").names()) + 1
         if number > COMPENSATIONS_MAX:
             state.refuse(f"{self.name!r} is one too many: a job has up to {COMPENSATIONS_MAX} compensations; let one "
                          "undo several things")
@@ -305,6 +302,6 @@ class Compensation(Wait):
                 f"if the job fails, the next one of its serial key starts before the compensation {self.name!r}, "
                 "which may undo that one's work: with strict=True the job keeps the turn until it is undone"))
         state.commit()
-        self.memory.add(self.prefix + name, Begun(self.memory.now_ms()).pack(),
-                        put_undo(self.job_id, name, number, job), *_turn_kept(state))
+        self.memory.waits("undo").put(name, Begun(self.memory.now_ms()),
+                                      put_undo(self.job_id, name, number, job), *_turn_kept(state))
         state.store_arguments(self.call)

@@ -10,7 +10,6 @@ from callboard.backends.durable.job_waits import JobWaits
 from callboard.backends.durable.run_state import Sleeping
 from callboard.backends.durable.waits import Checkpoint
 from callboard.backends.system import boot_ns
-from callboard.core.durable import memory
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Sequence
@@ -32,11 +31,12 @@ class _PastWaits(JobWaits):
 
     def rank(self, wait: Wait) -> Rank | None:
         rank = super().rank(wait)
-        if wait.has_failed or wait.prefix == memory.UNDO:
+        if wait.has_failed or wait.primitive == "undo":
             return rank
         if isinstance(wait, Checkpoint):
             return rank if wait.has_outcome else None
-        return rank if rank and rank[0] <= self._until_ms and wait.prefix + wait.name in self._stored else None
+        is_stored = wait.memory.waits(wait.primitive).key(wait.name) in self._stored
+        return rank if rank and rank[0] <= self._until_ms and is_stored else None
 
     def announce(self, waits: Sequence[Wait], more: Sequence[Awaited] = ()) -> None:
         """Register no wake-up, and only note the name."""

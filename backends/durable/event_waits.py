@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.durable.step_memory import store_of_jobs
 from callboard.backends.durable.waits import Wait, stale, timeout_at_ms
-from callboard.core.durable import events, memory
+from callboard.core.durable import events
 from callboard.core.durable.approvals import prompt_of
 from callboard.core.durable.events import REUSED, Answer, Awaited, Receiver, WaitKind, answer_in, event_id
 from callboard.core.durable.step_arguments import checksums
@@ -32,7 +32,7 @@ _RECHECK_FOR_MS: Final = 31 * 86_400_000
 class Receive(Wait):
     """A wait for an event. Its outcome is copied into the job's own mailbox, where each replay finds it."""
 
-    prefix = memory.EVENT
+    primitive = "event"
 
     def __init__(self, call: Call, timeout: object = None, default: Any = None, question: object = None,
                  details: object = None) -> None:

@@ -12,7 +12,6 @@ from callboard.backends.durable.waits import Checkpoint, timeout_at_ms
 from callboard.backends.executors.ports import providers
 from callboard.core.codec import encode
 from callboard.core.definitions.definition import BoundJob
-from callboard.core.durable import memory
 from callboard.core.durable.events import REUSED
 from callboard.core.durable.steps import step_name
 from callboard.core.errors import InvalidArgument, JobFailed, ResultLost
@@ -33,7 +32,7 @@ CHOICES_MAX: Final = 100
 class First(Checkpoint):
     """`job.wait_first`. Its stored result is the winner's key, whether that is an event, and its encoded value."""
 
-    prefix = memory.FIRST
+    primitive = "first"
 
     def __init__(self, call: Call, choices: Mapping[str, Any], timeout: object) -> None:
         """Check the choices. Raises InvalidArgument."""
@@ -73,7 +72,7 @@ class First(Checkpoint):
 
     def begin(self, now_ms: int) -> None:
         """Decide the deadline, and push the children."""
-        if self.memory.find(self.prefix + self.name) is None:
+        if self.memory.waits(self.primitive).get(self.name) is None:
             super().begin(now_ms)
         for child in self._children:
             if child.is_new:
@@ -155,9 +154,9 @@ class First(Checkpoint):
         if not isinstance(winner, Receive):
             return [key or None, False, None if winner is None else winner.returned(seen)]
         winner.take(seen)
-        self.memory.add(memory.EVENT + winner.name, self.begun.pack())  # for the job's history, and for reruns
+        self.memory.waits("event").put(winner.name, self.begun)  # for the job's history, and for reruns
         if any(winner.answer.reply):
-            self.memory.add(memory.REPLY + winner.name, encode(list(winner.answer.reply)))
+            self.memory.replies.put(winner.name, encode(list(winner.answer.reply)))
         return [key, True, winner.answer.result]
 
     def value(self) -> tuple[str | None, Any]:

@@ -12,7 +12,6 @@ from callboard.backends.durable.waits import Checkpoint, stale, timeout_at_ms
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
 from callboard.core.checks import whole
-from callboard.core.durable import memory
 from callboard.core.durable.events import Awaited, WaitKind
 from callboard.core.durable.inbox import Inbox, Waiter, ask_messages, box_of, posted_ms
 from callboard.core.durable.restarts import job_like, job_of
@@ -130,7 +129,7 @@ class RunInbox:
 class Take(Checkpoint):
     """A wait for messages. One write stores them as its result, and deletes them from the inbox."""
 
-    prefix = memory.TAKE
+    primitive = "take"
     reads_clock = True
 
     def __init__(self, call: Call, inbox: RunInbox, count: object, timeout: object, *default: Any) -> None:
@@ -225,7 +224,7 @@ class Take(Checkpoint):
                 if self._is_cancelled:
                     return
                 inbox.messages, inbox.last_taken = (), self.name  # a time limit may interrupt the next lines
-                self.memory.add(memory.MISSED + self.name, b"" if messages else b"+")
+                self.memory.missed.put(self.name, b"" if messages else b"+")
                 self.memory.add(self.name, data, *(Drop(MAIL, one.id) for one in messages), timed=True)
                 inbox.messages, self._taken = rest, messages
             inbox.is_lively = bool(messages) and posted_ms(messages[-1]) - self.begun.since_ms < _LIVELY_MS
@@ -242,5 +241,5 @@ class Take(Checkpoint):
     def value(self) -> Any:
         """See `Wait`."""
         self._taken = ()
-        is_missed = self._default and self.memory.knows(memory.MISSED + self.name)
+        is_missed = self._default and self.memory.missed.has(self.name)
         return self._default[0] if is_missed else decode_result(self.data)

@@ -16,9 +16,7 @@ from callboard.backends.durable.step_memory import store_of_jobs
 from callboard.backends.executors.ports import providers
 from callboard.backends.interpreter.call_sites import Unawaited, passed_values
 from callboard.backends.system import boot_ns
-from callboard.core.durable import memory
-from callboard.core.durable.job_warnings import WARNING
-from callboard.core.durable.steps import ADDED, describe_unstored
+from callboard.core.durable.steps import describe_unstored
 from callboard.core.errors import CodecError, PermanentError, QueueError, Snooze, TimeLimitExceeded
 from callboard.core.execution.error_groups import only_sleeps
 from callboard.core.execution.result import decode_result
@@ -367,12 +365,12 @@ class JobSteps(RunState):
         self.load()
         self.commit(with_values=False)  # adding jobs acts on the outcomes seen so far, but a replay does it too
         self.with_retries(self.memory.write)
-        found = self.memory.find(ADDED + name)
+        found = self.memory.added.get(name)
         return None if found is None else found[1:]
 
     def record_added(self, name: str, data: bytes) -> None:
         """See `Additions`."""
-        self.memory.add(ADDED + name, b"+" + data)
+        self.memory.added.put(name, b"+" + data)
         self.with_retries(self.memory.write)
 
     # The end of the run
@@ -452,7 +450,8 @@ class JobSteps(RunState):
 
     @property
     def _has_unwritten_reports(self) -> bool:
-        return any(map(self.memory.has_unwritten, (WARNING, memory.ATTEMPT, memory.ASKING)))
+        reports = self.memory.warnings, self.memory.attempts, self.memory.asking
+        return any(self.memory.has_unwritten(entries.key()) for entries in reports)
 
     @property
     def writes_at_completion(self) -> bool:
@@ -552,7 +551,7 @@ class JobSteps(RunState):
                 attempt.count()
         for scheduler in self._schedulers.values():
             scheduler.end_attempt(error)
-        if self.memory.numbers(memory.FORGIVEN)[0] >= self.context.attempt:  # an operator's retry counts from zero
+        if self.memory.forgiven.get() >= self.context.attempt:  # an operator's retry counts from zero
             self._waits.forgive(0)
 
     def _warn_of_children(self, error: BaseException) -> None:
@@ -599,7 +598,7 @@ class JobSteps(RunState):
             raise
         if (history.is_saga or job_id.startswith(CHILD)) and not history.refusal:
             kept_key = self.context.serial if self.strict else None
-            history.add(memory.WAS_REFUSED, b"+", *put_refusal(job_id, kept_key or ""))
+            history.was_refused.set(b"+", *put_refusal(job_id, kept_key or ""))
             history.write()
         self._is_refusal_stored = True
 

@@ -14,9 +14,8 @@ from callboard.backends.durable.waits import Checkpoint, Seen, stale
 from callboard.backends.system import boot_ns
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import decode
-from callboard.core.durable import events, memory
+from callboard.core.durable import events
 from callboard.core.durable.events import WaitKind
-from callboard.core.durable.memory import pack_numbers
 from callboard.core.errors import StaleToken, StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.run_entries import put_forgiven
 from callboard.core.kv.kinds import AWAITS
@@ -28,7 +27,9 @@ if TYPE_CHECKING:
     from callboard.backends.durable.run_state import Call, RunState
     from callboard.backends.durable.waits import Rank, Wait
     from callboard.core.durable.events import Awaited
+    from callboard.core.durable.history import Primitive
 
+_SLEEPING: Final[tuple[Primitive, ...]] = ("sleep", "event", "run")
 _WHY: Final = {WaitKind.TIME: "it sleeps", WaitKind.EVENT: "it waits for the event",
                WaitKind.JOB: "it waits for its run", WaitKind.MESSAGE: "it waits for a message in"}
 _PREFETCH_MAX: Final = 500
@@ -95,7 +96,7 @@ class JobWaits:
             return None
         if (entry := self.seen.events.get(events.event_id(self._job_id, name))) is not None:
             return events.answer_in(entry).reply
-        data = self._memory.find(memory.REPLY + name)  # a replay of `wait_first` reads no event
+        data = self._memory.replies.get(name)  # a replay of `wait_first` reads no event
         return events.reply_in(data and decode(data))
 
     def _recall_event(self, wait: Wait) -> None:
@@ -107,8 +108,7 @@ class JobWaits:
 
     def _slept_within(self, wait: Wait) -> bool:
         inner = (wait.call.outer and wait.call.outer.inner) or ()
-        return any(self._memory.knows(prefix + name) for name in inner
-                   for prefix in (memory.SLEEP, memory.EVENT, memory.CHILD))
+        return any(self._memory.waits(primitive).has(name) for name in inner for primitive in _SLEEPING)
 
     def _is_final(self, wait: Wait) -> bool:
         if isinstance(wait, Checkpoint):
@@ -121,7 +121,7 @@ class JobWaits:
         with self._lock:
             ids = [event_id for wait in waits for event_id in wait.event_ids()]
             if ids and not self._prefetched:  # one read serves the whole replay
-                names = self._memory.names(memory.EVENT)[:_PREFETCH_MAX]
+                names = self._memory.waits("event").names()[:_PREFETCH_MAX]
                 ids += [events.event_id(self._memory.boxes[0], name) for name in names]
             if not (len(waits) == 1 and waits[0].reads_clock):
                 self.seen.read(ids, [child for wait in waits for child in wait.children()])
@@ -136,7 +136,7 @@ class JobWaits:
         for wait in waits:
             try:
                 self._state.store_arguments(wait.call)
-                if self._state.context.attempt == 1 and wait.prefix == memory.CHILD:  # so that its write has this too
+                if self._state.context.attempt == 1 and wait.primitive == "run":  # so that its write has this too
                     self.reset_attempts(wait.name)
                 wait.call.in_context(wait.begin, self.seen.now_ms)
             except (StoreUnavailable, StaleToken, TimeLimitExceeded):
@@ -154,15 +154,15 @@ class JobWaits:
 
         A job that names its waits by its attempt number has not progressed, and would otherwise be retried forever.
         """
-        last, attempts = self._memory.find(memory.LAST_WAIT), self._state.context.attempt - 1
-        if last is None or self._state.has_reached(last.decode(errors="replace")) or not attempts:
-            self._memory.add(memory.LAST_WAIT, name.encode(errors="replace"))
+        last, attempts = self._memory.last_wait.get(), self._state.context.attempt - 1
+        if not last or self._state.has_reached(last) or not attempts:
+            self._memory.last_wait.set(name)
             self.forgive(attempts)
 
     def forgive(self, attempts: int) -> None:
         """Set how many of the job's attempts do not count."""
-        if attempts != self._memory.numbers(memory.FORGIVEN)[0]:
-            self._memory.add(memory.FORGIVEN, pack_numbers(attempts), put_forgiven(self._job_id, attempts))
+        if attempts != self._memory.forgiven.get():
+            self._memory.forgiven.set(attempts, put_forgiven(self._job_id, attempts))
 
     def take(self, wait: Wait) -> None:
         """Make the outcome of a wait final."""
@@ -184,8 +184,8 @@ class JobWaits:
         with self._lock:
             self._state.commit()
             self.questions.close_unreached()
-            if len(awaited) > max(1, self._memory.numbers(memory.AWAITED)[0]):
-                self._memory.add(memory.AWAITED, pack_numbers(len(awaited)))
+            if len(awaited) > max(1, self._memory.awaited.get()):
+                self._memory.awaited.set(len(awaited))
             self._memory.write()
             self._store_awaited(awaited)
             for wait in waits:
@@ -202,7 +202,7 @@ class JobWaits:
 
     def _clear_awaited(self) -> None:
         """Delete the entries of an earlier sleep, which would wake the job needlessly."""
-        if self._stored_count is None and not (self._memory.awaits_version or self._memory.knows(memory.AWAITED)):
+        if self._stored_count is None and not (self._memory.awaits_version or self._memory.awaited.has()):
             self._stored_count = 0
         if self._stored_count != 0:
             self._replace([])
@@ -217,7 +217,7 @@ class JobWaits:
         Each write expects the version of the first entry, because an unanswered write may arrive much later.
         """
         job_id, run, store = self._job_id, self._memory.run, store_of_jobs()
-        count = max(1, self._memory.numbers(memory.AWAITED)[0])
+        count = max(1, self._memory.awaited.get())
         drops = [Drop(AWAITS, events.awaits_id(job_id, number)) for number in range(count)]
         self._stored_count = count
         while True:

@@ -6,7 +6,6 @@ import threading
 from typing import TYPE_CHECKING
 
 from callboard.core.definitions.hooks import hooks
-from callboard.core.durable import memory
 from callboard.core.durable.approvals import Asked, Asking, asking_in, index_writes, question_id
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import Put
@@ -36,7 +35,7 @@ class OpenQuestions:
                      for wait in waits if wait not in self._closed for name in wait.questions}
             if not asked:
                 return
-            new = [one for one in asked if self._memory.find(memory.ASKED + one.name) != _mark(one)]
+            new = [one for one in asked if self._memory.asked.get(one.name) != _mark(one)]
             self._reached.update(one.name for one in asked)
             # Also if nothing is new: the leader has unlisted a job that failed before an operator retried it.
             self._list(list({one.name: one for one in (*self._listed(), *asked)}.values()),
@@ -47,7 +46,7 @@ class OpenQuestions:
         for one in new:
             for hook in hooks.approval.values():
                 asked[one].call.in_context(hook, self._job, one)
-            self._memory.add(memory.ASKED + one.name, _mark(one))
+            self._memory.asked.put(one.name, _mark(one))
 
     def close(self, wait: Wait) -> None:
         """Unlist the questions of a wait that is over or cancelled."""
@@ -66,13 +65,13 @@ class OpenQuestions:
                 self._list(kept)
 
     def _listed(self) -> Sequence[Asked]:
-        data = self._memory.find(memory.ASKING)
+        data = self._memory.asking.get()
         return asking_in(self._job.job_id, data).waits if data else ()
 
     def _list(self, waits: Sequence[Asked], *questions: Put) -> None:
         asking, tenant = Asking(self._memory.boxes, waits), self._job.tenant
-        self._memory.add(memory.ASKING, asking.pack(), *questions,
-                         *index_writes(asking, tenant.name if tenant else None))
+        self._memory.asking.set(asking.pack(), *questions,
+                                *index_writes(asking, tenant.name if tenant else None))
 
 
 def _mark(asked: Asked) -> bytes:

@@ -20,7 +20,7 @@ from callboard.backends.system import NS, boot_ns
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.durable import memory
 from callboard.core.durable.attempt_records import NO_DETAILS, CallDetails
-from callboard.core.durable.job_warnings import MESSAGE_MAX, TOO_MANY, WARNING, WARNINGS_MAX, JobWarning
+from callboard.core.durable.job_warnings import MESSAGE_MAX, TOO_MANY, WARNINGS_MAX, JobWarning
 from callboard.core.durable.step_arguments import difference, is_numbered, pack_checksums
 from callboard.core.durable.steps import describe_duplicate, step_name
 from callboard.core.errors import (
@@ -249,8 +249,9 @@ class RunState:
         """Record the first call that a sleep skips on its way out. If the job never wakes up, that is a warning."""
         from callboard.core.durable.job_warnings import pack_cleanup, put_warned  # noqa: PLC0415 - few jobs have one
 
-        if is_unwinding() and not (self.memory.knows(step_name(name)) or self.memory.is_unwritten(memory.CLEANUP)):
-            self.memory.add(memory.CLEANUP, pack_cleanup(self.context.token, name), put_warned(self.context.job_id))
+        cleanup = self.memory.cleanup
+        if is_unwinding() and not (self.memory.knows(step_name(name)) or self.memory.is_unwritten(cleanup.key())):
+            cleanup.set(pack_cleanup(self.context.token, name), put_warned(self.context.job_id))
 
     def _go_on_from_collected(self) -> None:
         """Make final the failures that the calling task may have seen."""
@@ -274,9 +275,9 @@ class RunState:
     def stage_order(self, key: str) -> None:
         """Record that the job gets this outcome now, after all earlier ones."""
         with self.changed:
-            self._delivered = max(self._delivered, self.memory.numbers(memory.DELIVERED)[0]) + 1
-            self._order[memory.ORDER + key] = memory.pack_numbers(self._delivered, self.calls)
-            self._order[memory.DELIVERED] = memory.pack_numbers(self._delivered)
+            self._delivered = max(self._delivered, self.memory.delivered.get()) + 1
+            self._order[self.memory.order.key(key)] = memory.pack_numbers(self._delivered, self.calls)
+            self._order[self.memory.delivered.key()] = memory.pack_numbers(self._delivered)
 
     def refuse(self, why: str) -> NoReturn:
         """Fail the job permanently, even if it catches the error."""
@@ -302,7 +303,7 @@ class RunState:
         with self.changed:
             if self.memory.knows(warning.key) or self.memory.knows(TOO_MANY.key):
                 return
-            count = len(self.memory.names(WARNING))
+            count = len(self.memory.warnings.names())
             warning = warning if count < WARNINGS_MAX else TOO_MANY
             if has_store():
                 self.memory.add(warning.key, warning.message.encode(), *[put_warned(self.context.job_id)] * (not count))
@@ -339,11 +340,11 @@ class RunState:
 
     def store_arguments(self, call: Call) -> None:
         """Add the checksums of a call's arguments to the memory."""
-        self.memory.add(memory.ARGUMENTS + call.key, pack_checksums(call.checksums or {}, call.mutated))
+        self.memory.arguments.put(call.key, pack_checksums(call.checksums or {}, call.mutated))
 
     def check_arguments(self, call: Call, *, is_approval: bool = False) -> None:
         """Report a call that gets the stored outcome of one with other arguments, or an answer to other details."""
-        if call.checksums is None or (stored := self.memory.find(memory.ARGUMENTS + call.key)) is None:
+        if call.checksums is None or (stored := self.memory.arguments.get(call.key)) is None:
             return
         changed, doubtful, has_other_names = difference(stored, call.checksums, call.values or {})
         if changed:
@@ -370,7 +371,7 @@ class RunState:
     def raise_failure(self, call: Call, error: Exception | None) -> None:
         """Raise the call's error, or else the one that it had in an earlier run, if there is any."""
         if error is None:
-            if (data := self.memory.find(memory.FAILED + call.key)) is None:
+            if (data := self.memory.failures.get(call.key)) is None:
                 return
             from callboard.backends.durable.step_failures import decode_failure  # noqa: PLC0415 - few steps fail
 
@@ -403,8 +404,8 @@ class RunState:
             self._unstored = [call for call in self._unstored if call.name in retrying]
             while self._order:
                 self.memory.add(*self._order.popitem())
-            if self.concurrent and self.calls > self.memory.numbers(memory.CALLS)[0]:
-                self.memory.add(memory.CALLS, memory.pack_numbers(self.calls))
+            if self.concurrent and self.calls > self.memory.calls.get():
+                self.memory.calls.set(self.calls)
             self.concurrent = False
             # A run that is stopped in the middle of its replay has old values.
             if self.values is not None and with_values and self.execution.stopped is None and self.sleeping is None:
@@ -414,9 +415,9 @@ class RunState:
         """Add a call's error to the memory."""
         from callboard.backends.durable.error_encoding import encode_failure  # noqa: PLC0415 - few steps fail
 
-        if self.memory.find(memory.FAILED + call.key) is None:
+        if not self.memory.failures.has(call.key):
             self.store_arguments(call)
-            self.memory.add(memory.FAILED + call.key, encode_failure(error))
+            self.memory.failures.put(call.key, encode_failure(error))
 
     def is_failure(self, error: BaseException) -> bool:
         """Return True if a step or wait has raised this error."""
@@ -446,8 +447,8 @@ class RunState:
 
     def _is_behind(self, calls: int) -> bool:
         """Return True if the run has made only so many calls, or has not reached the job's last wait."""
-        last = self.memory.find(memory.LAST_WAIT)
-        return self.calls == calls or (last is not None and not self.has_reached(last.decode(errors="replace")))
+        last = self.memory.last_wait.get()
+        return self.calls == calls or (bool(last) and not self.has_reached(last))
 
     def end_try(self, names: Collection[str], error: BaseException) -> None:
         """Do as `end_attempt` for the steps nested in a failed step, and free their names for its next try."""
@@ -466,21 +467,22 @@ class RunState:
                   and id(call.error) in handled]
         if not ended:  # the pauses of a retry loop that has given up do not count as progress
             ended = [call for call in calls if call.number and call is self._failed[call.name][-1]
-                     and memory.has_only_slept(self.memory.names(""), memory.FAILED + call.key)]
+                     and memory.has_only_slept(self.memory.names(""), self.memory.failures.key(call.key))]
         ended += self._retried_later(error, [call for call in calls if call not in ended])
         codes = {call.code for call in ended}
         again = {call.name for call in calls if call in self._collected or _is_unseen(call, codes)}
         again.update(call.name for call in ended)
         for call in calls:
             if call.name in again and not self.memory.knows(call.name):
-                self.memory.drop(memory.FAILED + call.key, memory.TRIES + call.key, memory.ORDER + call.key)
+                for entries in (self.memory.failures, self.memory.tries, self.memory.order):
+                    entries.drop(call.key)
         self._unstored = [call for call in self._unstored if call.name not in names]
 
     def _retried_later(self, error: BaseException, calls: Collection[Call]) -> list[Call]:
         """Return the stored failures whose handler asks for a retry, if the job is strict. Otherwise warn."""
         handled = {key for part in parts_of(error) if isinstance(part, RetryLater) and not self.is_failure(part)
                    and not part.__suppress_context__ and part.__context__ for key in causes_of(part.__context__)}
-        found = [call for call in calls if id(call.error) in handled and self.memory.knows(memory.FAILED + call.key)]
+        found = [call for call in calls if id(call.error) in handled and self.memory.failures.has(call.key)]
         for call in () if self.strict else found:
             self.add_warning("step_not_retried", call.name,
                              f"RetryLater does not retry {call.name!r}, since the job went on after its failure: to "
@@ -492,7 +494,7 @@ class RunState:
         """The steps whose stored failure this run has raised again, and later runs will."""
         with self.changed:
             return [name for name, calls in self._failed.items() if calls[-1].replayed and name not in self.names
-                    and self.memory.find(memory.FAILED + calls[-1].key)]
+                    and self.memory.failures.get(calls[-1].key)]
 
     # The store
 

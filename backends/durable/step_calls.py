@@ -31,9 +31,8 @@ from callboard.backends.interpreter.job_threads import follow_anyio, follow_proc
 from callboard.backends.interpreter.statements import is_database_error, replaces_interruption
 from callboard.core.definitions.hooks import hooks
 from callboard.core.definitions.step_policy import policy_of
-from callboard.core.durable import memory
 from callboard.core.durable.attempt_records import CANCELLED, AttemptRecord, CallDetails
-from callboard.core.durable.memory import Begun, Tries, tries_of
+from callboard.core.durable.memory import Begun, Tries
 from callboard.core.durable.step_arguments import IGNORED, checksums
 from callboard.core.error_record import error_record
 from callboard.core.errors import InvalidArgument, PermanentError, Snooze, StaleToken, StepFailed, TimeLimitExceeded
@@ -92,7 +91,7 @@ class StepCall(Checkpoint):
         """True if `restore` has to call the store."""
         if not self.state.runs_steps:
             return not self.has_outcome
-        return self._retry_s is not None or (self.memory.knows(memory.TRIES + self.call.key) and not self.has_outcome)
+        return self._retry_s is not None or (self.memory.tries.has(self.call.key) and not self.has_outcome)
 
     @property
     def is_in_memory(self) -> bool:
@@ -103,12 +102,12 @@ class StepCall(Checkpoint):
         """Find out when the next attempt is due, and store that after one has failed."""
         if not self.may_block:
             return
-        entry, now_ms = memory.TRIES + self.call.key, store_of_jobs().store_now_ms()
+        key, now_ms = self.call.key, store_of_jobs().store_now_ms()
         if self._retry_s is not None:
             if self.state.execution.leftovers.is_broken:  # the job sleeps, and goes on in another process
                 self._retry_s = max(self._retry_s, _SLEEP_MIN_MS / 1000)
-            self.memory.add(entry, self._tries._replace(due_ms=now_ms + round(self._retry_s * 1000)).pack())
-        self._tries, self._retry_s = tries_of(self.memory.find(entry)), None
+            self.memory.tries.put(key, self._tries._replace(due_ms=now_ms + round(self._retry_s * 1000)))
+        self._tries, self._retry_s = self.memory.tries.get(key), None
         if self._tries.stopped_in is not None and self.state.was_retried_since(self._tries.stopped_in):
             self._tries = Tries()
         due_ms = self._tries.due_ms
@@ -373,7 +372,7 @@ class StepCall(Checkpoint):
                 return
             record = self._record(error)
             self._failure_number = record.number
-            self.memory.add(attempt_entry(self.name, record.number), record.pack())
+            self.memory.attempts.put(attempt_entry(self.name, record.number), record)
         self._log_failure(record)
 
     def _log_failure(self, record: AttemptRecord) -> None:
@@ -430,7 +429,7 @@ class StepCall(Checkpoint):
             return
         if self._policy is not None:
             tries = Tries(attempts, self.memory.now_ms(), ("Timeout", _STOPPED), self.state.context.token)
-            self.memory.add(memory.TRIES + self.call.key, tries.pack())
+            self.memory.tries.put(self.call.key, tries)
         self._record_failure(error_record(CANCELLED, _STOPPED) if stop is None else self._described(stop))
 
     def _ignore_changed_arguments(self) -> None:
@@ -456,7 +455,7 @@ class StepCall(Checkpoint):
             self.memory.add(self.name, data, record=record.pack())
             self._log_failure(record)
             if self._failure_number:  # it was stopped, and has finished all the same
-                self.memory.drop(attempt_entry(self.name, self._failure_number))
+                self.memory.attempts.drop(attempt_entry(self.name, self._failure_number))
         except InvalidArgument as error:
             self._record_failure(self._described(error))
             self.memory.refuse(self.name, error)
@@ -477,7 +476,7 @@ class StepCall(Checkpoint):
         if self._retry_s is None:
             self._give_up(record, error)
             return
-        self.memory.add(memory.TRIES + self.call.key, self._tries.pack())  # it counts, even if a stop comes next
+        self.memory.tries.put(self.call.key, self._tries)  # it counts, even if a stop comes next
         self.state.retried_errors.append((self.name, error))
 
     def _give_up(self, record: ErrorRecord, cause: Exception | None) -> None:

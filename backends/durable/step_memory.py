@@ -11,18 +11,16 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 from callboard.backends.executors.ports import providers
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
+from callboard.core.durable.history import History
 from callboard.core.durable.memory import (
-    DONE_AT,
-    PUBLISHED,
-    WAS_REFUSED,
     Begun,
+    is_result,
     last_calls,
-    numbers_of,
     reads_small_pages,
     whole,
     with_entries,
 )
-from callboard.core.durable.steps import OURS, describe_compensated, pack_steps, steps_of
+from callboard.core.durable.steps import describe_compensated, pack_steps, steps_of
 from callboard.core.errors import QueueError, StaleToken, StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.result import RESULT_MAX_BYTES
 from callboard.core.execution.run_entries import (
@@ -74,7 +72,7 @@ def store_of_jobs() -> JobStore:
 
 
 def _is_large(name: str, data: bytes) -> bool:
-    return len(data) > RESULT_MAX_BYTES and not name.startswith(OURS)
+    return len(data) > RESULT_MAX_BYTES and is_result(name)
 
 
 def _recent_time(store: JobStore | None = None) -> tuple[int, int] | None:
@@ -116,7 +114,7 @@ class PageWrite(NamedTuple):
     has_pieces: bool
 
 
-class StepMemory:
+class StepMemory(History):
     """One run's view of the job's memory. Thread-safe.
 
     The memory is stored in pages, so writes are serialised and each one carries all new entries.
@@ -145,7 +143,7 @@ class StepMemory:
         self._lock = threading.Lock()
         self._read_lock = threading.Lock()
         self._write_lock = threading.Lock()
-        self._kept: dict[str, bytes] = {}
+        super().__init__({})
         self._pages: list[dict[str, bytes]] = []
         self._version = self.awaits_version = ABSENT
         self.read_ms = self._read_ns = 0
@@ -212,7 +210,7 @@ class StepMemory:
             self.has_predecessor = store.apply_changes([await_predecessor(saga, self.run, self.read_ms)]).done[0]
         else:
             writes: list[Put | Drop] = [put_saga(saga.id, SAGA_CHECK_MS, b"")]
-            if self.ends_refusal and WAS_REFUSED in self._kept:
+            if self.ends_refusal and self.was_refused.key() in self._kept:
                 from callboard.core.durable.refusals import drop_refusal  # noqa: PLC0415 - few jobs are refused
 
                 writes += drop_refusal(saga.id)
@@ -261,10 +259,6 @@ class StepMemory:
         """Return True if there is such an entry, or it was refused."""
         return name in self._refused or self.find(name) is not None
 
-    def numbers(self, name: str) -> tuple[int, int]:
-        """Return the numbers of an entry, or zeros."""
-        return numbers_of(self.find(name))
-
     def names(self, prefix: str) -> list[str]:
         """Return the names of the entries with this prefix, without it."""
         with self._lock:
@@ -279,15 +273,10 @@ class StepMemory:
             pack_steps({name: data}, name)
         with self._lock:
             if timed or record:
-                self._new[DONE_AT + name] = record or Begun(self.now_ms()).pack()
+                self._new[self.done_at.key(name)] = record or Begun(self.now_ms()).pack()
             if also or data != self._new.get(name, self._kept.get(name, b"")):
                 self._new[name] = data
                 self._with += also
-
-    def drop(self, *names: str) -> None:
-        """Remove entries. An empty one hides those on earlier pages."""
-        for name in names:
-            self.add(name, b"")
 
     def refuse(self, name: str, error: QueueError) -> None:
         """Record that a step has run, and the reason why its result can't be stored."""
@@ -337,7 +326,7 @@ class StepMemory:
                 before = len(self._pages), self._version
                 self._take_pages(store_of_jobs().read_entries([InList(STEP, self._job_id)]).entries[0])
                 if before == (len(self._pages), self._version):
-                    steps = [f"its step {name!r}" for name in new if not name.startswith(OURS)] or ["its progress"]
+                    steps = [f"its step {name!r}" for name in new if is_result(name)] or ["its progress"]
                     raise StaleToken(f"job {self._job_id} has been reassigned: {steps[-1]} is not stored")
             self._keep(new, also)
 
@@ -402,7 +391,7 @@ class StepMemory:
         change = Change(puts, [Expect(STEP, page_id(job_id, last), self._version)], run=self.run,
                         moves=tuple(one for one in also if isinstance(one, Move)),
                         notify=(TOPIC,) * bool(also and any(put.kind == SAGA for put in puts)))
-        if also and any(name.startswith(PUBLISHED) for name in new):
+        if also and any(name.startswith(self.published.key()) for name in new):
             change = change._replace(notify=[*change.notify, f"job-{job_id}"])
         if pieces is not None:
             change = change._replace(writes=[*puts, *pieces.writes], expects=[*change.expects, *pieces.expects],
@@ -445,7 +434,7 @@ class StepMemory:
         except QueueError as error:
             with self._lock:
                 self._refused[name] = error
-                for entry in (name, DONE_AT + name):
+                for entry in (name, self.done_at.key(name)):
                     new.pop(entry, None)
                     self._new.pop(entry, None)
         else:
@@ -456,7 +445,7 @@ class StepMemory:
     def undone(self) -> list[str]:
         """The steps that have run but are not stored, and that a retry would therefore repeat."""
         with self._lock:
-            return [name for name in (*self._new, *self._refused) if not name.startswith(OURS)]
+            return [name for name in (*self._new, *self._refused) if is_result(name)]
 
 
 def read_store_time(_memories: Sequence[StepMemory]) -> None:

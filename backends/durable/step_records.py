@@ -6,8 +6,6 @@ import functools
 import inspect
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.durable.attempt_records import attempt_in
-from callboard.core.durable.memory import ATTEMPT, TRACEBACKS, pack_numbers
 from callboard.core.error_record import shorten_traceback
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.previews import CUT, preview_arguments, without_passwords
@@ -29,23 +27,23 @@ _TRACEBACK_MAX: Final = 4_000
 
 def attempt_entry(name: str, number: int) -> str:
     """Return the name of a failed attempt's entry in the job's memory."""
-    return f"{ATTEMPT}{min(number, ERRORS_MAX)} {name}"
+    return f"{min(number, ERRORS_MAX)} {name}"
 
 
 def next_attempt(memory: StepMemory, name: str) -> int:
     """Return the number of a step's next attempt, counted over all runs."""
-    if last := memory.find(attempt_entry(name, ERRORS_MAX)):
-        return attempt_in(last).number + 1
-    return next(number for number in range(1, ERRORS_MAX + 1) if not memory.knows(attempt_entry(name, number)))
+    if last := memory.attempts.get(attempt_entry(name, ERRORS_MAX)):
+        return last.number + 1
+    return next(n for n in range(1, ERRORS_MAX + 1) if not memory.attempts.has(attempt_entry(name, n)))
 
 
 def bounded_error(memory: StepMemory, number: int, error: ErrorRecord) -> ErrorRecord:
     """Return an attempt's error as it is to be stored, and count its traceback."""
     message, trace = without_passwords(error.message), ""
-    count, _ = memory.numbers(TRACEBACKS)
+    count = memory.tracebacks.get()
     if error.traceback and number <= STEP_TRACEBACKS_MAX and count < JOB_TRACEBACKS_MAX:
         trace = _short_traceback(without_passwords(error.traceback))
-        memory.add(TRACEBACKS, pack_numbers(count + 1))
+        memory.tracebacks.set(count + 1)
     return ErrorRecord(error.kind, message[:_MESSAGE_MAX] + CUT * (len(message) > _MESSAGE_MAX), trace)
 
 

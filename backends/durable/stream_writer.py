@@ -14,8 +14,7 @@ from zlib import crc32
 from callboard.backends.forks import renew_in_children
 from callboard.backends.store.refusals import StoreClosed
 from callboard.backends.threads import started
-from callboard.core.durable.memory import EMITTED, pack_numbers
-from callboard.core.durable.steps import OURS
+from callboard.core.durable.memory import is_result
 from callboard.core.durable.streams import (
     NOT_REPLAYED,
     REORDERED,
@@ -109,7 +108,7 @@ class StreamWriter:
         """Record the pieces outside steps so far: they may come from these running steps, which a replay skips."""
         count = len(self._sums) - 1
         for step in steps:
-            self._memory.add(EMITTED + step, pack_numbers(count, self._sums[count]))
+            self._memory.emitted.put(step, (count, self._sums[count]))
 
     def add(self, *entries: Entry) -> None:
         """Buffer entries, and have them written soon."""
@@ -146,8 +145,8 @@ class StreamWriter:
 
     def returned(self, add_warning: Callable[[str, str, str], None]) -> None:
         """Roll back the pieces of all steps without a result, such as the losers of a race, and report lost ones."""
-        for name in self._memory.names(EMITTED) if self._warn is not None else ():
-            count, checksums = self._memory.numbers(EMITTED + name)
+        for name in self._memory.emitted.names() if self._warn is not None else ():
+            count, checksums = self._memory.emitted.get(name)
             if self._memory.knows(name) and checksums not in self._sums[count : count + 1]:
                 add_warning("stream_not_replayed", name, NOT_REPLAYED.format(name))
                 break
@@ -214,7 +213,7 @@ class StreamWriter:
         memory = self._memory
         head = self._take_head(memory.stream_head)
         rollbacks = [Entry(step, None) for step in head.open_steps if step is not None and not memory.is_stored(step)]
-        if None in head.open_steps and not all(name.startswith(OURS) for name in memory.names("")):
+        if None in head.open_steps and any(map(is_result, memory.names(""))):
             self._replay = StreamReplay([*read_entries(self.store, memory.run[0], head), *rollbacks],
                                         STREAM_MAX_BYTES // 2 - head.size_bytes)
         with self._lock:

@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from callboard.backends.durable.step_memory import store_of_jobs
 from callboard.core.checks import from_now
-from callboard.core.durable import memory
 from callboard.core.durable.events import Awaited, WaitKind
-from callboard.core.durable.memory import Begun, begun_of
+from callboard.core.durable.memory import Begun
 from callboard.core.errors import InvalidArgument, StaleToken
 from callboard.core.execution.result import reference_in
 from callboard.core.kv.kinds import EVENT
@@ -23,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.backends.durable.run_state import Call
+    from callboard.core.durable.history import Primitive
     from callboard.core.kv.values import KvEntry
     from callboard.core.records import JobRecord
 
@@ -66,7 +66,7 @@ class Wait:
     `restore`, `begin`, `review` and `take` may block and raise StoreUnavailable; they are then called again.
 
     Attributes:
-        prefix: The prefix of its entry in the job's memory.
+        primitive: Its kind in the job's history.
         is_new: True if no earlier run has begun it.
         error: Its outcome, if that is a new failure.
         begins_unread: True if it needs neither the store's time nor any entry to begin.
@@ -76,7 +76,7 @@ class Wait:
         questions: Its encoded questions, by the names of their events.
     """
 
-    prefix = ""
+    primitive: Primitive = "step"
     begins_unread = reads_clock = ends_at_once = is_beside_step = False
     questions: Mapping[str, bytes] = MappingProxyType({})
     _timeout: object = None
@@ -94,19 +94,19 @@ class Wait:
 
     def restore(self) -> None:
         """Read what an earlier run decided about it."""
-        if (data := self.memory.find(self.prefix + self.name)) is not None:
-            self.begun, self.is_new = begun_of(data), False
+        if (begun := self.memory.waits(self.primitive).get(self.name)) is not None:
+            self.begun, self.is_new = begun, False
 
     def resume(self) -> None:
         """Continue a wait that the job has cancelled. It keeps its deadline; without one, this call's counts."""
         if self._timeout is not None and self.begun.until_ms is None and not self.memory.knows(self.name):
-            self.memory.drop(self.prefix + self.name)
+            self.memory.waits(self.primitive).drop(self.name)
             self.is_new = True
 
     def begin(self, now_ms: int) -> None:
         """Decide its deadline, for all later runs."""
         self.begun = Begun(now_ms, self.deadline_ms(now_ms))
-        self.memory.add(self.prefix + self.name, self.begun.pack())
+        self.memory.waits(self.primitive).put(self.name, self.begun)
 
     def deadline_ms(self, now_ms: int) -> int | None:
         """Return the deadline of a wait that begins now."""
@@ -156,7 +156,7 @@ class Wait:
     @property
     def has_failed(self) -> bool:
         """True if its outcome is a failure, of this run or an earlier one."""
-        return self.error is not None or self.memory.find(memory.FAILED + self.call.key) is not None
+        return self.error is not None or self.memory.failures.has(self.call.key)
 
 
 class Checkpoint(Wait):
@@ -171,8 +171,8 @@ class Checkpoint(Wait):
 
     def done_rank(self) -> Rank:
         """Return when it got its outcome."""
-        data = self.memory.find(memory.DONE_AT + self.name)
-        return (0 if data is None else begun_of(data).since_ms), 0
+        done = self.memory.done_at.get(self.name)
+        return (0 if done is None else done.since_ms), 0
 
     def take(self, seen: Seen) -> None:
         """Store the result, and read all of a large one."""
@@ -187,7 +187,7 @@ class Checkpoint(Wait):
 class Sleep(Wait):
     """A call of `job.sleep`."""
 
-    prefix = memory.SLEEP
+    primitive = "sleep"
 
     def __init__(self, call: Call, after: object) -> None:
         """Keep the time unchecked: only that of the first run counts."""

@@ -7,8 +7,10 @@ from itertools import compress
 from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 from callboard.core.durable.events import answer_in
+from callboard.core.durable.history import History
+from callboard.core.durable.memory import is_result
 from callboard.core.durable.state_owners import SUFFIX
-from callboard.core.durable.steps import ADDED, OURS, steps_of
+from callboard.core.durable.steps import steps_of
 from callboard.core.errors import NotFound, QueueError
 from callboard.core.execution.large_results import LARGE, files_of
 from callboard.core.execution.run_entries import undone_id
@@ -288,15 +290,14 @@ class _ReadOnlyStore:
 
     def _report_stored(self, page: KvEntry) -> None:
         for name in self._unseen(page.line, page.data):
-            if name.startswith(ADDED):
-                self._left.tell(f"not added: step {name.removeprefix(ADDED)!r}, which an earlier attempt added to the "
-                                "workflow")
-            elif not name.startswith(OURS):
+            if added := History({name: b""}).added.names():
+                self._left.tell(f"not added: step {added[0]!r}, which an earlier attempt added to the workflow")
+            elif is_result(name):
                 self._left.tell(f"step {name!r} was done by an earlier attempt, and returns what it did then")
 
     def _report_done(self, job_id: str, page: bytes) -> None:
         for name in self._unseen(job_id, page):
-            if not name.startswith(OURS):  # an internal step's jobs are reported as pushes
+            if is_result(name):  # an internal step's jobs are reported as pushes
                 self._left.steps.append(name)
                 self._left.tell(f"step {name!r} was done here, and is not remembered")
 

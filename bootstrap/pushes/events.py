@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.core.codec import SEALED
-from callboard.core.durable import events, memory
+from callboard.core.durable import events
 from callboard.core.durable.children import ask_links
 from callboard.core.durable.events import NO_REPLY, Reach, Reply
+from callboard.core.durable.history import History
 from callboard.core.errors import CodecError, Conflict, NotFound, UsageError
 from callboard.core.execution.run_entries import page_id, read_memory
 from callboard.core.kv.kinds import AWAITS, STEP
@@ -67,10 +68,10 @@ def reach_of_link(store: JobStore, job: JobRecord, name: str) -> Reach:
 def may_have_asked(store: JobStore, job_id: str, name: str) -> bool:
     """Return True if a job has begun a `receive` of this event, or any `wait_first`."""
     try:
-        names = read_memory(store, job_id)
+        history = History(read_memory(store, job_id))
     except CodecError:  # without the payload key; a send reports that
         return True
-    return memory.EVENT + name in names or any(one.startswith(memory.FIRST) for one in names)
+    return name in history.waits("event").names() or bool(history.waits("first").names())
 
 
 def _woke(store: JobStore, job_id: str, name: str, value: object, reply: Reply) -> bool:

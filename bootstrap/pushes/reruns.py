@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.core.checks import did_you_mean, text
-from callboard.core.durable import approvals, memory
+from callboard.core.durable import approvals
 from callboard.core.durable.events import event_id
+from callboard.core.durable.history import History
 from callboard.core.durable.published import drop_values
 from callboard.core.errors import Conflict, NotFound
 from callboard.core.kv.kinds import AWAITS, EVENT
@@ -87,5 +88,6 @@ def _drops(store: JobStore, flow_id: str, job_ids: Sequence[str]) -> Iterator[Dr
             raise Conflict(f"job {job_id} has added jobs to the workflow, and would add them again: rerun what it has "
                            "added, or push the workflow again", job=job_id)
         yield from (Drop(AWAITS, job_id), *approvals.drops(job_id), *drop_values(job_id, names))
-        events = {name.partition(" ")[2] for name in names if name.startswith((memory.EVENT, memory.ASKED))}
+        history = History(dict.fromkeys(names, b""))
+        events = {*history.waits("event").names(), *history.asked.names()}
         yield from (Drop(EVENT, event_id(box, name)) for name in sorted(events) for box in (flow_id, job_id))

@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.durable.approvals import entries_by_id, prompt_in, question_id
 from callboard.core.durable.events import answer_in
+from callboard.core.durable.history import History as StoredHistory
 from callboard.core.durable.job_warnings import warnings_in
-from callboard.core.durable.memory import ASKED, steps_and_waits
+from callboard.core.durable.memory import steps_and_waits
 from callboard.core.errors import CodecError
 from callboard.core.execution.run_entries import read_memory
 from callboard.core.kv.kinds import DATA, EVENT
@@ -64,6 +65,7 @@ def read_history(store: JobStore, job: JobRecord) -> History:
 
 def _with_questions(store: JobStore, job_id: str, entries: tuple[Entry, ...],
                     memory: dict[str, bytes]) -> tuple[Entry, ...]:
-    names = {question_id(job_id, one.name): one.name for one in entries if ASKED + one.name in memory}
+    asked = set(StoredHistory(memory).asked.names())
+    names = {question_id(job_id, one.name): one.name for one in entries if one.name in asked}
     prompts = {names[key]: prompt_in(one) for key, one in entries_by_id(store, DATA, list(names)[:EVENTS_MAX]).items()}
     return tuple(one._replace(prompt=prompts.get(one.name)) if one.what == "event" else one for one in entries)

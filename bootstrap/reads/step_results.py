@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from callboard.backends.durable.step_values import decode_untyped
-from callboard.core.durable import memory
-from callboard.core.durable.steps import OURS, pack_steps, step_name
+from callboard.core.durable.history import History
+from callboard.core.durable.memory import is_result
+from callboard.core.durable.steps import pack_steps, step_name
 from callboard.core.errors import NotFound
 from callboard.core.execution.large_results import whole
 from callboard.core.execution.result_types import child_result, winner_in
@@ -67,12 +68,13 @@ class StepResult:
         entries = read_memory(store, job_id)
         if self.name in entries:
             self.value = stored_result(store, entries, self.name)
-        return [name for name in entries if not name.startswith(OURS)]
+        return [name for name in entries if is_result(name)]
 
 
 def stored_result(store: JobStore, entries: Mapping[str, bytes], name: str) -> Any:
     """Decode the result of a job's step, child or `wait_first`."""
     value = decode_untyped(whole(store, entries[name]))
-    if memory.CHILD + name in entries:
+    waits = History(entries).waits
+    if waits("run").key(name) in entries:
         return child_result(value)
-    return winner_in(value) if memory.FIRST + name in entries else value
+    return winner_in(value) if waits("first").key(name) in entries else value

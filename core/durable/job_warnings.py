@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.durable.memory import CLEANUP
-from callboard.core.durable.steps import OURS
+from callboard.core.durable.memory import CLEANUP, WARNING
 from callboard.core.errors import CodecError
 from callboard.core.execution.run_entries import read_memory
 from callboard.core.kv.kinds import DATA
@@ -20,8 +19,6 @@ if TYPE_CHECKING:
     from callboard.core.kv.store import KvStore
     from callboard.core.records import JobRecord, Token
 
-WARNING: Final = f"{OURS}warning "
-"""The prefix, before a warning's code and name, of its message in the job's history."""
 WARNINGS_MAX: Final = 20
 MESSAGE_MAX: Final = 1_000
 _PREFIX: Final = "warned "

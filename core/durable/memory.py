@@ -51,6 +51,15 @@ REGISTERED: Final = f"{OURS}registered "
 """The prefix, before a digest of its job and its name, of a compensation that a step has registered."""
 PROMPT: Final = f"{OURS}prompt "
 """The prefix, before the name of an agent's run, of a digest of its prompt."""
+WARNING: Final = f"{OURS}warning "
+"""The prefix, before a warning's code and name, of its message in the job's history."""
+DISCARDED: Final = f"{OURS}discarded "
+"""The prefix, before a child's name, of the id of a child that the job has given up."""
+EFFECTS: Final = f"{OURS}effects "
+RETRACTED: Final = f"{OURS}retracted "
+"""The prefixes, before an agent's step, of its changes and usage, and of the record that its pieces are taken back."""
+CHAT_TURN: Final = f"{OURS}chat turn"
+"""The id of a chat's turn: not the job's id, which may be used again."""
 FIRST_ID: Final = f"{OURS}original"
 """In a fork, the id of the job that began this history."""
 ASKED: Final = f"{OURS}asked "
@@ -76,7 +85,7 @@ CLEANUP: Final = f"{OURS}cleanup"
 """The token of the last run whose sleep has left a `finally` block, and the name of the step there."""
 LAST_WAIT: Final = f"{OURS}last wait"
 """The name of the wait from which the attempts count."""
-_KINDS: Final = {SLEEP: "sleep", EVENT: "event", CHILD: "run", FIRST: "first", UNDO: "undo", TAKE: "take"}
+PRIMITIVES: Final = {SLEEP: "sleep", EVENT: "event", CHILD: "run", FIRST: "first", UNDO: "undo", TAKE: "take"}
 _ROOMY_BYTES: Final = 64 << 10
 """Version 0.2 takes a page of up to this size for the last one."""
 _SMALL_BYTES: Final = 1_536
@@ -192,6 +201,11 @@ def whole(pages: Sequence[Mapping[str, bytes]]) -> dict[str, bytes]:
     return {name: data for page in pages for name, data in page.items()}
 
 
+def is_result(key: str) -> bool:
+    """Return True for the key of a call's result, which is that call's name."""
+    return not key.startswith(OURS)
+
+
 def last_calls(history: Mapping[str, bytes]) -> list[str]:
     """Return the names of the last stored result and the last wait. A replay is over once it has reached both."""
     result = next((name for name in reversed(list(history)) if not name.startswith(OURS)), "")
@@ -279,11 +293,11 @@ def steps_and_waits(memory: Mapping[str, bytes]) -> list[StepRecord]:
 
 
 def _own_entry(memory: Mapping[str, bytes], entry: str, data: bytes) -> list[StepRecord]:
-    if prefix := next((one for one in _KINDS if entry.startswith(one)), None):
+    if prefix := next((one for one in PRIMITIVES if entry.startswith(one)), None):
         name = entry.removeprefix(prefix)
         done = prefix in (CHILD, FIRST, TAKE) and bool(memory.get(name))
         winner = _winner_in(memory[name]) if done and prefix == FIRST else None if memory.get(MISSED + name) else ""
-        return [StepRecord(_KINDS[prefix], name, begun_of(data), done=done, winner=winner)]
+        return [StepRecord(PRIMITIVES[prefix], name, begun_of(data), done=done, winner=winner)]
     if entry.startswith(FAILED):
         name = _name_in(entry, FAILED)
         return [StepRecord(_kind_of(memory, name), name, Begun(0), done=False, error=_error_in(data))]
@@ -300,7 +314,7 @@ def _name_in(entry: str, prefix: str) -> str:
 
 
 def _kind_of(memory: Mapping[str, bytes], name: str) -> str:
-    return next((_KINDS[prefix] for prefix in (CHILD, FIRST, TAKE) if prefix + name in memory), "step")
+    return next((PRIMITIVES[prefix] for prefix in (CHILD, FIRST, TAKE) if prefix + name in memory), "step")
 
 
 def _winner_in(data: bytes) -> str | None:

@@ -16,7 +16,7 @@ from callboard.core.body import as_fork, is_fork, read_body
 from callboard.core.durable import approvals, memory, streams
 from callboard.core.durable.children import children_among, only_job_of, parent_of
 from callboard.core.durable.events import answer_in, awaits_id, event_id, put_answer
-from callboard.core.durable.job_warnings import WARNING, JobWarning, put_warned
+from callboard.core.durable.job_warnings import JobWarning, put_warned
 from callboard.core.durable.memory import begun_of, numbers_of, whole, with_entries
 from callboard.core.durable.published import drop_values
 from callboard.core.durable.rewind import named, open_children, rewind
@@ -371,7 +371,7 @@ def _release(restart: Restart, fork_id: str, is_new: Sequence[Expect]) -> list[C
             history[name] = large_results.store_large(store, (fork_id, None), large_results.whole(store, data), name)
     writes = [*_put_history(fork_id, history), *_copy_events(restart.stored.events, history, fork_id),
               *approvals.copy_questions(store, job_id, fork_id, named(history, memory.ASKED)),
-              *[put_warned(fork_id)] * bool(named(history, WARNING)),
+              *[put_warned(fork_id)] * bool(named(history, memory.WARNING)),
               Put(DATA, _ORIGINAL + fork_id, job_id.encode(), fork_id)]
     return [Change(writes, is_new, moves=[Move(fork_id, Event.BEGIN, needed=True)], owner=fork_id),
             Change([Put(DATA, _FORK + job_id, fork_id.encode(), job_id)], is_new, owner=job_id)]

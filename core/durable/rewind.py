@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.checks import did_you_mean
 from callboard.core.durable import memory
-from callboard.core.durable.job_warnings import WARNING
 from callboard.core.durable.memory import begun_of, numbers_of, pack_numbers
 from callboard.core.durable.steps import ADDED, OURS
 from callboard.core.errors import NotFound
@@ -18,7 +17,7 @@ _WAITS: Final = (memory.SLEEP, memory.EVENT, memory.UNDO)
 """Calls that store no result, and so count from their start."""
 _STARTS: Final = (memory.CHILD, memory.FIRST, memory.TAKE)
 _ATTEMPTS: Final = (memory.TRIES, memory.ATTEMPT)
-_NUMBERED: Final = (memory.FAILED, memory.ARGUMENTS, memory.ORDER, memory.REGISTERED, WARNING, *_ATTEMPTS)
+_NUMBERED: Final = (memory.FAILED, memory.ARGUMENTS, memory.ORDER, memory.REGISTERED, memory.WARNING, *_ATTEMPTS)
 """The prefixes that have one more word before the call's name."""
 _RESET: Final = (memory.CALLS, memory.LAST_WAIT, memory.TRACEBACKS, memory.ASKING)
 _TIMEOUT: Final = "timeout "

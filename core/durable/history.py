@@ -1,0 +1,137 @@
+"""Typed access to a job's durable history. `memory.py` has the keys, their meaning and the pages."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, Generic, Literal, NamedTuple, TypeVar
+
+from callboard.core.durable import memory
+from callboard.core.durable.attempt_records import AttemptRecord, attempt_in
+from callboard.core.durable.memory import Begun, Tries, begun_of, numbers_of, pack_numbers, tries_of
+from callboard.core.durable.steps import ADDED
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from callboard.core.kv.values import Drop, Move, Put
+
+T = TypeVar("T")
+Primitive = Literal["step", "sleep", "event", "run", "first", "undo", "take"]
+
+
+class _Codec(NamedTuple, Generic[T]):
+    decode: Callable[[bytes | None], T]
+    encode: Callable[[T], bytes]
+
+
+_BYTES: Final = _Codec[bytes | None](lambda data: data, lambda data: data or b"")
+_TEXT: Final = _Codec[str](lambda data: (data or b"").decode(errors="replace"),
+                           lambda text: text.encode(errors="replace"))
+_COUNT: Final = _Codec[int](lambda data: numbers_of(data)[0], pack_numbers)
+_PAIR: Final = _Codec[tuple[int, int]](numbers_of, lambda pair: pack_numbers(*pair))
+_BEGUN: Final = _Codec[Begun | None](lambda data: begun_of(data) if data else None,
+                                     lambda begun: begun.pack() if begun else b"")
+_ATTEMPT: Final = _Codec[AttemptRecord | None](lambda data: attempt_in(data) if data else None,
+                                               lambda record: record.pack() if record else b"")
+_PREFIXES: Final = {"step": "", **{primitive: prefix for prefix, primitive in memory.PRIMITIVES.items()}}
+
+
+class Entries(Generic[T]):
+    """The entries of one kind in a history, by name. A kind with one entry for the whole job needs no name."""
+
+    def __init__(self, history: History, prefix: str, codec: _Codec[T]) -> None:
+        """Select the entries with this prefix."""
+        self._history, self._prefix, self._codec = history, prefix, codec
+
+    def key(self, name: str = "") -> str:
+        """Return the key under which an entry is stored."""
+        return self._prefix + name
+
+    def has(self, name: str = "") -> bool:
+        """Return True if the entry exists."""
+        return self._history.find(self._prefix + name) is not None
+
+    def get(self, name: str = "") -> T:
+        """Return an entry's value, or else None, zeros or an empty text. Raises CodecError."""
+        return self._codec.decode(self._history.find(self._prefix + name))
+
+    def put(self, name: str, value: T, *also: Put | Drop | Move) -> None:
+        """Set an entry, and add what is to be written with it."""
+        self._history.add(self._prefix + name, self._codec.encode(value), *also)
+
+    def set(self, value: T, *also: Put | Drop | Move) -> None:
+        """Set the only entry of its kind."""
+        self.put("", value, *also)
+
+    def drop(self, name: str) -> None:
+        """Remove an entry. An empty one hides those on earlier pages."""
+        self._history.add(self._prefix + name, b"")
+
+    def names(self) -> list[str]:
+        """Return the names, also of dropped entries, oldest first."""
+        return self._history.names(self._prefix)
+
+
+class _Field(Generic[T]):
+    def __init__(self, prefix: str, codec: _Codec[T]) -> None:
+        self._prefix, self._codec = prefix, codec
+
+    def __get__(self, history: History, _owner: object) -> Entries[T]:
+        return Entries(history, self._prefix, self._codec)
+
+
+class History:
+    """A job's history, with a field for each kind of entry. A run's subclass can also write."""
+
+    done_at = _Field(memory.DONE_AT, _BEGUN)
+    attempts = _Field(memory.ATTEMPT, _ATTEMPT)
+    tries = _Field(memory.TRIES, _Codec[Tries](tries_of, Tries.pack))
+    failures = _Field(memory.FAILED, _BYTES)
+    arguments = _Field(memory.ARGUMENTS, _BYTES)
+    order = _Field(memory.ORDER, _PAIR)
+    deadlines_ms = _Field(memory.DEADLINE, _COUNT)
+    pushed = _Field(memory.PUSHED, _BEGUN)
+    seen_alive = _Field(memory.LIVE, _PAIR)
+    discarded = _Field(memory.DISCARDED, _TEXT)
+    registered = _Field(memory.REGISTERED, _BYTES)
+    missed = _Field(memory.MISSED, _BYTES)
+    asked = _Field(memory.ASKED, _BYTES)
+    replies = _Field(memory.REPLY, _BYTES)
+    published = _Field(memory.PUBLISHED, _BYTES)
+    emitted = _Field(memory.EMITTED, _PAIR)
+    added = _Field(ADDED, _BYTES)
+    warnings = _Field(memory.WARNING, _TEXT)
+    prompts = _Field(memory.PROMPT, _BYTES)
+    effects = _Field(memory.EFFECTS, _BYTES)
+    retracted = _Field(memory.RETRACTED, _BYTES)
+
+    calls = _Field(memory.CALLS, _COUNT)
+    delivered = _Field(memory.DELIVERED, _COUNT)
+    awaited = _Field(memory.AWAITED, _COUNT)
+    forgiven = _Field(memory.FORGIVEN, _COUNT)
+    tracebacks = _Field(memory.TRACEBACKS, _COUNT)
+    last_wait = _Field(memory.LAST_WAIT, _TEXT)
+    first_id = _Field(memory.FIRST_ID, _TEXT)
+    chat_turn = _Field(memory.CHAT_TURN, _TEXT)
+    asking = _Field(memory.ASKING, _BYTES)
+    cleanup = _Field(memory.CLEANUP, _BYTES)
+    was_refused = _Field(memory.WAS_REFUSED, _BYTES)
+
+    def __init__(self, stored: Mapping[str, bytes]) -> None:
+        """Read from these entries."""
+        self._kept = dict(stored)
+
+    def waits(self, primitive: Primitive) -> Entries[Begun | None]:
+        """Return the waits of one kind that the job has begun."""
+        return Entries(self, _PREFIXES[primitive], _BEGUN)
+
+    def find(self, name: str) -> bytes | None:
+        """Return an entry by its key, or None. The key of a result is its call's name."""
+        return self._kept.get(name) or None
+
+    def names(self, prefix: str) -> list[str]:
+        """Return the keys with this prefix, without it."""
+        return [name.removeprefix(prefix) for name in self._kept if name.startswith(prefix)]
+
+    def add(self, name: str, data: bytes, *also: Put | Drop | Move) -> None:
+        """Add an entry by its key."""
+        raise NotImplementedError
