@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from datetime import timedelta
 
     from callboard.core.definitions.step_policy import StepOptions
+    from callboard.core.durable.job_warnings import WarningCode
 
 _TOKENS_MAX: Final = 1 << 53
 _LABEL_MAX: Final = 170
@@ -145,7 +146,7 @@ class AgentRun:
         """Fail the job permanently, even if the agent's library catches the error."""
         self._steps.refuse(why)
 
-    def add_warning(self, code: str, name: str, message: str) -> None:
+    def add_warning(self, code: WarningCode, name: str, message: str) -> None:
         """Give the job a warning, which fails no strict job."""
         self._steps.add_warning(code, name, message)
 

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.core.context import JobContext
+    from callboard.core.durable.job_warnings import WarningCode
 
 __all__ = ["enter_task", "failed_with_child", "leave_task", "prepare_process", "prepare_run", "result_aside",
            "steps_at_end", "steps_begun", "steps_of_run", "store_of_jobs", "store_warning"]
@@ -57,7 +58,7 @@ def failed_with_child(context: JobContext, error: BaseException) -> bool:
     return bool(failed_for_good(steps, error))
 
 
-def store_warning(context: JobContext, code: str, message: str) -> None:
+def store_warning(context: JobContext, code: WarningCode, message: str) -> None:
     """Store a warning about a job whose run makes no further write."""
     steps = steps_of_run(context)
     steps.add_warning(code, context.name, message)

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from callboard.backends.durable.stream_writer import StreamWriter
     from callboard.backends.durable.value_buffer import ValueBuffer
     from callboard.core.context import JobContext
+    from callboard.core.durable.job_warnings import WarningCode
 
 T = TypeVar("T")
 _PAUSE_S: Final = 0.5
@@ -289,13 +290,13 @@ class RunState:
         """True if callboard itself fails the job, so that nothing is to be undone."""
         return self.misuse is not None or self.has_unfit_arguments
 
-    def warn(self, code: str, name: str, message: str) -> None:
+    def warn(self, code: WarningCode, name: str, message: str) -> None:
         """Report a lost guarantee, or fail a strict job permanently."""
         if self.strict:
             self.refuse(message)
         self.add_warning(code, name, f"{message} (with strict=True the job fails instead)")
 
-    def add_warning(self, code: str, name: str, message: str) -> None:
+    def add_warning(self, code: WarningCode, name: str, message: str) -> None:
         """Log a warning, unless the job has it already. It is stored with the run's next write."""
         from callboard.core.durable.job_warnings import put_warned  # noqa: PLC0415 - few jobs have one
 

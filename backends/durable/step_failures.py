@@ -39,6 +39,8 @@ from callboard.core.execution.error_groups import parts_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
+    from callboard.core.durable.job_warnings import WarningCode
+
 
 class Replay(Protocol):
     """The run in which an error is raised again."""
@@ -56,7 +58,7 @@ class Replay(Protocol):
         """Refuse the job if it no longer catches this error."""
         ...
 
-    def warn(self, code: str, name: str, message: str) -> None:
+    def warn(self, code: WarningCode, name: str, message: str) -> None:
         """Report a lost guarantee, or fail a strict job."""
         ...
 

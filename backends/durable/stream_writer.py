@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
     from callboard.backends.durable.step_memory import StepMemory
+    from callboard.core.durable.job_warnings import WarningCode
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
 
@@ -61,7 +62,8 @@ class StreamWriter:
         error: The error that prevents further writes.
     """
 
-    def __init__(self, store: JobStore, memory: StepMemory, warn: Callable[[str, str, str], None] | None) -> None:
+    def __init__(self, store: JobStore, memory: StepMemory,
+                 warn: Callable[[WarningCode, str, str], None] | None) -> None:
         """Set up the buffer without reading the store. `warn` reports a replay that changes the order."""
         self.store = store
         self.writing = threading.Lock()
@@ -143,7 +145,7 @@ class StreamWriter:
         if steps:
             self.add(*(Entry(step, None) for step in steps))
 
-    def returned(self, add_warning: Callable[[str, str, str], None]) -> None:
+    def returned(self, add_warning: Callable[[WarningCode, str, str], None]) -> None:
         """Roll back the pieces of all steps without a result, such as the losers of a race, and report lost ones."""
         for name in self._memory.emitted.names() if self._warn is not None else ():
             count, checksums = self._memory.emitted.get(name)

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.durable.run_state import Call
     from callboard.core.context import JobContext
+    from callboard.core.durable.job_warnings import WarningCode
 
 _DIVERGENCES: Final = frozenset({"arguments_changed", "error_incomplete", "stream_reordered"})
 _ADVICE: Final = "take what may change between runs from a step"
@@ -118,7 +119,7 @@ class CheckedSteps(JobSteps):
         self._trace.divergence = self._trace.divergence or how
         self.refuse(f"a replay diverged: {how}")
 
-    def warn(self, code: str, name: str, message: str) -> None:
+    def warn(self, code: WarningCode, name: str, message: str) -> None:
         """See `RunState`."""
         if code in _DIVERGENCES:
             site = next((call.site for call in self._trace.calls.values() if call.name == name), "")

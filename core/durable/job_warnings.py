@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from callboard.core.durable.memory import CLEANUP, WARNING
 from callboard.core.errors import CodecError
@@ -19,6 +19,15 @@ if TYPE_CHECKING:
     from callboard.core.kv.store import KvStore
     from callboard.core.records import JobRecord, Token
 
+WarningCode = Literal[
+    "arguments_changed", "chat_turn_dropped", "child_not_resumed", "child_not_retried", "child_not_undone",
+    "compensation_not_copied", "context_not_restored", "error_after_commit", "error_incomplete", "event_reused",
+    "left_running", "messages_reordered", "provider_refused", "push_dropped", "result_lost", "state_changed_in_step",
+    "step_abandoned", "step_not_retried", "step_options_ignored", "step_overran", "step_skipped", "step_still_running",
+    "step_timeout_too_long", "stream_not_replayed", "stream_reordered", "timeout_ignored", "too_many_warnings",
+    "turn_not_kept", "unreadable", "usage_refused", "write_outside_transaction",
+]
+"""Every warning that a job can get. `docs/warnings.md` explains each."""
 WARNINGS_MAX: Final = 20
 MESSAGE_MAX: Final = 1_000
 _PREFIX: Final = "warned "
