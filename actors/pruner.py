@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import threading
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.actors.base import DISPATCHER
 from callboard.actors.inboxes import InboxSweep
@@ -34,6 +34,9 @@ if TYPE_CHECKING:
     from callboard.actors.base import Parts
     from callboard.core.kv.values import KvEntry
     from callboard.core.records import Epoch
+
+    _Task = Callable[["_Pass"], float]
+    """Does one batch of work, and returns the seconds until its next."""
 
 _FIRST: Final = 20
 """Job batches in the first tag sweep. Each has up to 500 jobs."""
@@ -151,13 +154,14 @@ class AgedEntries:
         self._parts = parts
         self._at_s = parts.clock.boot_s() + CHECK_S
 
-    def remove(self, epoch: Epoch) -> None:
-        """Sweep if due. Store errors propagate."""
+    def remove(self, epoch: Epoch) -> float:
+        """Sweep if due, and ask for no pass of its own. Store errors propagate."""
         if (now_s := self._parts.clock.boot_s()) >= self._at_s:
             self._at_s, now_ms = now_s + _AGED_S, self._parts.store.store_now_ms()
             sweeps = [Sweep(name, last=now_ms - kind.ttl_ms, prefix=True)
                       for name, kind in KINDS.items() if kind.ttl_ms is not None]
             self._parts.store.apply_changes([Change(sweeps)], epoch)
+        return math.inf
 
 
 class StoreWatch:
@@ -199,6 +203,22 @@ class StoreWatch:
             self._parts.store.apply_changes([lag_change(None)], epoch)
 
 
+class _Pass(NamedTuple):
+    """What the pruner has read for one pass over its tasks."""
+
+    epoch: Epoch
+    time_ms: int
+    retention_s: float
+    lag: Sequence[KvEntry]
+    cursor: Sequence[KvEntry]
+    tags_due: bool
+
+
+def _paced(parts: Parts, sweep_page: Callable[[Epoch], tuple[bool, bool]]) -> _Task:
+    pacer = SweepPacer(parts, CHECK_S)
+    return lambda now: pacer.run(partial(sweep_page, now.epoch))
+
+
 class Pruner:
     """The pruner of finished jobs. Used only by its Dispatcher's thread."""
 
@@ -209,34 +229,38 @@ class Pruner:
         self._due_s = math.inf
         self._pruned = 0
         self._logged_s = 0.0
-        self._approvals, self._approvals_position = SweepPacer(parts, CHECK_S), 0
-        self._inbox_pacer, self._inboxes = SweepPacer(parts, CHECK_S), InboxSweep(parts)
+        self._approvals_position = 0
         self._tags = TagSweep(parts)
         self._large = LargeResults(parts)
         self._scan = PruneScan()
         self._watch = StoreWatch(parts)
-        self._aged = AgedEntries(parts)
-        self._celery_results = SweepPacer(parts, CHECK_S)
+        aged = AgedEntries(parts)
+        self._tasks: Sequence[_Task] = (
+            self._prune_and_watch,
+            lambda now: aged.remove(now.epoch),
+            lambda now: self._expire_states(now.epoch, now.cursor, now.time_ms),
+            lambda now: self._large.remove(now.epoch, now.retention_s),
+            lambda now: self._tags.remove(now.epoch, now.retention_s) if now.tags_due else math.inf,
+            _paced(parts, lambda epoch: sweep_results(parts.store, epoch)),
+            _paced(parts, InboxSweep(parts).check),
+            _paced(parts, self._sweep_approvals),
+        )
 
     def prune(self, epoch: Epoch) -> float:
-        """Prune one batch, and return the seconds until the next. Raises like `LeaderStore.prune`."""
-        store, scan = self._parts.store, self._scan
-        found = store.read_entries([ASK_RULES, ASK_LAG, ASK_CURSOR, tags.ASK_FIRST, ASK_REFUSED])
+        """Run each task once, and return the seconds until the next is due. Raises like `LeaderStore.prune`."""
+        found = self._parts.store.read_entries([ASK_RULES, ASK_LAG, ASK_CURSOR, tags.ASK_FIRST, ASK_REFUSED])
         rules, lag, cursor, first_tags, refused = found.entries
         self._spare(refused, found.now_ms)
-        scan.settings = settings_in(rules)
-        retention_s = scan.settings.shortest_s
-        self._watch.check(epoch, lag, found.now_ms, scan.settings.unreadable, refused)
-        if (jobs_s := self._prune_jobs(epoch)) == math.inf:
-            self._watch.caught_up(epoch, lag)
-        tags_due = tags.is_due(first_tags, found.now_ms, retention_s)
-        self._aged.remove(epoch)
-        return min(self._parts.config.prune_s, retention_s / 2, jobs_s,
-                   self._expire_states(epoch, cursor, found.now_ms), self._large.remove(epoch, retention_s),
-                   self._tags.remove(epoch, retention_s) if tags_due else math.inf,
-                   self._celery_results.run(partial(sweep_results, store, epoch)),
-                   self._inbox_pacer.run(partial(self._inboxes.check, epoch)),
-                   self._approvals.run(partial(self._sweep_approvals, epoch)))
+        settings = self._scan.settings = settings_in(rules)
+        retention_s = settings.shortest_s
+        self._watch.check(epoch, lag, found.now_ms, settings.unreadable, refused)
+        now = _Pass(epoch, found.now_ms, retention_s, lag, cursor, tags.is_due(first_tags, found.now_ms, retention_s))
+        return min(self._parts.config.prune_s, retention_s / 2, *[task(now) for task in self._tasks])
+
+    def _prune_and_watch(self, now: _Pass) -> float:
+        if (pause_s := self._prune_jobs(now.epoch)) == math.inf:
+            self._watch.caught_up(now.epoch, now.lag)
+        return pause_s
 
     def _spare(self, refused: Sequence[KvEntry], now_ms: int) -> None:
         """Keep refused jobs from being pruned. If they fill more than this page, they are read once a minute."""
