@@ -100,6 +100,7 @@ def test_a_live_system_is_switched_and_switched_back(sides):
     with new.worker():
         with celery_worker(old) as worker:
             late, revoked = (old(f"tally.apply_async(['late'], eta='{NEXT_WEEK.isoformat()}')") for _ in range(2))
+            eventually(lambda: revoked in scheduled(old), WAIT_S, "the worker holds it")  # else it drops it on receipt
             old(f"app.control.revoke({revoked!r}, reply=True, limit=1, timeout={WAIT_S})")
             whole = old("chord([tally.s('head 1', until='go'), *(tally.s(f'head {n}') for n in (2, 3))], "
                         "tally.si('body'))()")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -207,7 +208,8 @@ def test_children_lead_a_session_read_nothing_and_inherit_nothing(tmp_path, kind
         for line in lines(path):
             kinds = sorted(word.partition("=")[2].partition(":")[0] for word in line.split("|"))
             own = [target for target in kinds if target not in ("/dev/null", "pipe", f"/proc/{pid}/fd")]
-            assert kinds.count("pipe") == 2  # stdout and stderr
+            assert len(set(re.findall(r"pipe:\[\d+\]", line))) == 2  # stdout and stderr
+            assert kinds.count("pipe") == (4 if kind == "process" else 2)  # and the copies that mark a job's output
             assert kinds.count("/dev/null") == 1
             sockets = own.count("socket")
             assert sockets == {"process": 1, "thread": 1, "asyncio": 3}[kind]  # a loop has a pair of its own
