@@ -140,6 +140,15 @@ def test_job_output_and_errors_are_encrypted_in_cluster_messages(url, tmp_path, 
         client = Client(url)
         job = client.dispatcher.ask(PushJobs((_job("fail", secret),))).ids[0]
         eventually(lambda: client.store.job(job).state is JobState.FAILED, 20.0, "it failed")
+        read = (kind := type(client.store._inner)).read_entries
+
+        def tapped(*args, **options):
+            """Record the raw entries too: on a server, nodes answer in those."""
+            found = read(*args, **options)
+            output.extend(entry.data for entries in found.entries for entry in entries)
+            return found
+
+        monkeypatch.setattr(kind, "read_entries", tapped)
 
         def reported() -> dict[str, dict]:
             return {event["event"]: event for event in client.events(job=job)}
@@ -154,6 +163,7 @@ def test_job_output_and_errors_are_encrypted_in_cluster_messages(url, tmp_path, 
         with Client(url) as client, closing(client.queue):
             assert {LEFT_OUT} == {reported()["job.output"]["line"], reported()["job.failed"]["error"]}
     assert len(output) > 5
+    assert any(SEALED in one for one in output)
     assert not [one for one in output if secret.encode() in one]
 
 
