@@ -32,11 +32,13 @@ def repeated(effects):
 def ledger_errors(effects, expected, excuses=(), optional=frozenset()):
     """Compare effects, in the order of their ends, with the expected pairs of kind and number."""
     seen = {one[:2] for one in effects if one.kind != "tick"}
-    again = repeated(effects)
-    excused = {one for one in again if any(excuse.covers(one) for excuse in excuses)}
+    twice = {one[:2] for one in repeated(effects)}
+    # A node that was cut off may end its run after the run that replaced it.
+    excused = {one for one in effects if one[:2] in twice and any(excuse.covers(one) for excuse in excuses)}
     errors = [f"missing: {one}" for one in sorted(expected - seen - optional)]
     errors += [f"unexpected: {one}" for one in sorted(seen - expected)]
-    errors += [f"repeated without a cause: {one}" for one in again if one not in excused]
+    errors += [f"repeated without a cause: {one}"
+               for one in repeated([one for one in effects if one not in excused])]
     holders = {}
     for one in effects:
         if one.kind in {"keyed", "deposit"} and one not in excused:

@@ -13,6 +13,7 @@ AGAIN = Effect("keyed", 1, "n2", 8.0, 9.0)
     ([FIRST], [], ["missing"]),
     ([FIRST, SECOND, AGAIN._replace(kind="refund")], [], ["unexpected"]),
     ([FIRST, SECOND, AGAIN], [Excuse("n1", 0.5, 3.0)], []),
+    ([FIRST, SECOND, AGAIN], [Excuse("n2", 7.0, 9.5)], []),
     ([FIRST, SECOND, AGAIN], [Excuse("n2", 0.5, 3.0), Excuse("n1", 2.0, 9.0)], ["repeated without a cause"]),
     ([FIRST, SECOND._replace(began_s=0.5)], [], ["a key was held twice"]),
 ])

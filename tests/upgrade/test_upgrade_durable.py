@@ -124,8 +124,8 @@ def test_jobs_stored_by_a_release_end_rightly_without_warnings(commit, kind, was
         for job_id in ("cancelled", "family"):
             queue.cancel(job_id)
         assert {job_id: queue.result(job_id, WAIT_S) for job_id in results} == results
+        becomes(effects, expected)  # first: between a child's compensation and its parent's, no job is live
         becomes(lambda: [job.id for job in queue.jobs() if job.state not in {"completed", "cancelled"}], ["failing"])
-        becomes(effects, expected)
 
     assert effects() == expected
     assert (queue.job("failing").error, queue.state("account")) == ("refused", {"balance": 321})
