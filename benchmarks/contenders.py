@@ -166,7 +166,8 @@ SCRIPTS = ("growth", "leader", "startup", "streams", "backlogs", "keys", "sleepe
 
 def groups_of(names: Iterable[str]) -> set[str]:
     """Return the groups of these contenders and scripts."""
-    return {BY_NAME[name].group if name in BY_NAME else MAIN for name in names}
+    own = {"celery_broker"}  # its table compares only its own rows
+    return {BY_NAME[name].group if name in BY_NAME else name if name in own else MAIN for name in names}
 
 
 def chosen(only: str) -> list[str]:

@@ -229,7 +229,8 @@ def _loads(results: Results) -> list[str]:
 
 def _scripts(results: Results) -> list[str]:
     return [line for name, title, head, text in _SCRIPTS if (rows := getattr(results, name))
-            for line in (f"## {title}", "", text, "", measure.table(head, rows), "", *_separate(results, name))]
+            for line in (f"## {title}", "", text, "", *_origin(results, name), measure.table(head, rows), "",
+                         *_separate(results, name))]
 
 
 def _recorded() -> list[str]:
