@@ -5,12 +5,10 @@ from __future__ import annotations
 import json
 import statistics
 from dataclasses import asdict, dataclass, field
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 from contenders import SCRIPTS, groups_of
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 Values = dict[str, list[float]]
 _OF_A_PART = ("command", "started", "commit", "seed", "load", "machine")
@@ -108,3 +106,10 @@ class Results:
 def load(path: Path) -> Results:
     """Read what `save` wrote."""
     return Results(**json.loads(path.read_text()))
+
+
+def check_idle(output: Path, load_average: float, cores: int) -> None:
+    """Exit if the published results would be measured beside other work."""
+    if output.resolve() == Path(__file__).resolve().parent and load_average > cores / 2:
+        raise SystemExit(f"the load is {load_average:.1f} on {cores} cores, and results are recorded only up to "
+                         f"{cores / 2:g}: wait until the machine is idle, or measure for yourself with --output FOLDER")

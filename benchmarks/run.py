@@ -34,7 +34,7 @@ import venvs
 from loadtrial import LoadTrial
 from places import Places
 from processes import Failed, version_of
-from results import Results, load
+from results import Results, check_idle, load
 from trial import Size, Trial
 from works import HTTP
 
@@ -74,13 +74,6 @@ def main() -> None:
         readme = HERE.parent / "README.md"
         readme.write_text(summary.update_readme(readme.read_text(), results))
     print(goals.table(results))
-
-
-def check_idle(output: Path, load_average: float, cores: int) -> None:
-    """Exit if the published results would be measured beside other work."""
-    if output.resolve() == HERE.resolve() and load_average > cores / 2:
-        sys.exit(f"the load is {load_average:.1f} on {cores} cores, and results are recorded only up to {cores / 2:g}: "
-                 "wait until the machine is idle, or measure for yourself with --output FOLDER")
 
 
 def _save(results: Results, places: Places, path: Path) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import os
-import runpy
 import shutil
 import signal
 import socket
@@ -39,7 +38,7 @@ import venvs
 import works
 from kit import eventually, stands_still
 from peers import evidence
-from results import Results, load
+from results import Results, check_idle, load
 
 PEERS = Path(evidence.__file__).parent
 REAL = {*(f"real {kind}{shape.name}" for shape in realwork.SHAPES for kind in ("", "cpu ", "push ")),
@@ -391,7 +390,6 @@ def test_callboard_alone_is_measured_on_both_stores():
 
 
 def test_results_are_not_recorded_under_load(tmp_path):
-    check_idle = runpy.run_path(str(ROOT / "benchmarks/run.py"))["check_idle"]
     check_idle(ROOT / "benchmarks", 1.0, 2)
     check_idle(tmp_path, 18.0, 2)
     with pytest.raises(SystemExit, match="the load is 18"):
