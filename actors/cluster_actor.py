@@ -7,8 +7,8 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from callboard.actors.base import DISPATCHER, ELECTOR, Actor, Parts, handles
-from callboard.actors.broadcast import Broadcasts
+from callboard.actors.admin.broadcast import Broadcasts
+from callboard.actors.framework.base import DISPATCHER, ELECTOR, Actor, Parts, handles
 from callboard.core.cluster import election
 from callboard.core.cluster.election import answer_to
 from callboard.core.cluster.foreign_leader import ForeignLeader, checked, remedy, unread
@@ -31,8 +31,8 @@ from callboard.core.records import Term
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.actors.base import Parts
-    from callboard.actors.io_thread import IoThread
+    from callboard.actors.framework.base import Parts
+    from callboard.actors.framework.io_thread import IoThread
     from callboard.core.ports import Subscription
 
 NUDGE_S: Final = 0.05

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import assert_never
 
-from callboard.actors.base import CLUSTER, DISPATCHER, SCHEDULER, SUPERVISOR, Actor, Parts, handles
+from callboard.actors.framework.base import CLUSTER, DISPATCHER, SCHEDULER, SUPERVISOR, Actor, Parts, handles
 from callboard.core.cluster import election
 from callboard.core.messages import (
     Begin,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
-from callboard.actors.base import CLUSTER, DISPATCHER, SUPERVISOR, WORKER, Actor, Parts, handles
-from callboard.actors.node_status import StatusWriter
+from callboard.actors.admin.node_status import StatusWriter
+from callboard.actors.framework.base import CLUSTER, DISPATCHER, SUPERVISOR, WORKER, Actor, Parts, handles
 from callboard.core.cluster.election import margin_s
 from callboard.core.errors import Conflict, QueueError, SessionEnded, StoreError
 from callboard.core.leader.failure_detector import MEMBER_SHARE
@@ -38,7 +38,7 @@ from callboard.core.records import Desired, PoolReport, SessionId
 from callboard.core.storage.end_errors import PROCESS_ENDED
 
 if TYPE_CHECKING:
-    from callboard.actors.io_thread import IoThread
+    from callboard.actors.framework.io_thread import IoThread
     from callboard.core.ports import Subscription
 
 

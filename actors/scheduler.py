@@ -5,8 +5,8 @@ from __future__ import annotations
 from itertools import compress
 from typing import TYPE_CHECKING, Final
 
-from callboard.actors.base import ELECTOR, Parts, handles
-from callboard.actors.leadership import Leadership
+from callboard.actors.framework.base import ELECTOR, Parts, handles
+from callboard.actors.leader.leadership import Leadership
 from callboard.core.errors import CodecError, Fenced, InvalidSchedule, QueueFull, StoreError, TermRefused, Unavailable
 from callboard.core.messages import Begin, Hello, Hold, Lead, PollDue, StepDown
 from callboard.core.scheduling.debounce import release_due

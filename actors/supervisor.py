@@ -5,7 +5,10 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from callboard.actors.base import (
+from callboard.actors.cluster_actor import ClusterActor
+from callboard.actors.dispatcher import Dispatcher
+from callboard.actors.elector import Elector
+from callboard.actors.framework.base import (
     CLUSTER,
     DISPATCHER,
     ELECTOR,
@@ -17,9 +20,6 @@ from callboard.actors.base import (
     handles,
     start_actor,
 )
-from callboard.actors.cluster_actor import ClusterActor
-from callboard.actors.dispatcher import Dispatcher
-from callboard.actors.elector import Elector
 from callboard.actors.heartbeat import Heartbeat
 from callboard.actors.scheduler import Scheduler
 from callboard.actors.worker import Worker

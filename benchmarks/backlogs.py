@@ -20,8 +20,8 @@ import measure
 from places import Places
 from report import BACKLOGS_HEAD
 
-from callboard.actors.admission import AdmissionControl
-from callboard.actors.workflows import settle
+from callboard.actors.leader.admission import AdmissionControl
+from callboard.actors.leader.workflows import settle
 from callboard.backends.clock import SystemClock
 from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.start_permits import take_permits

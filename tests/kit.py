@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import pytest
 
-from callboard.backends.executors.linux import processes
+from callboard.backends.executors.hosts.linux import processes
 from callboard.core.records import Tick
 
 if TYPE_CHECKING:

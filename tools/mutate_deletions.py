@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from types import FrameType
 
 TARGETS = {
-    "actors/commands.py": "_purge", "actors/inboxes.py": "_decide",
+    "actors/admin/commands.py": "_purge", "actors/leader/inboxes.py": "_decide",
     "core/durable/approvals.py": "sweep|drops|_of_live_jobs", "core/durable/inbox.py": "purge|clear|delete|close",
     "core/durable/restarts.py": "rerun|_drop.*|_put_history|_roll_back_stream", "core/durable/rewind.py": ".*",
     "core/durable/state.py": "forget|drops", "core/durable/state_expiry.py": ".*",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any
 
-from callboard.backends.executors.programs import Programs
+from callboard.backends.executors.runs.programs import Programs
 from callboard.backends.interpreter.statements import cancel_statements, interruption_for, stacks_of, statements_in
 from callboard.backends.system import NS, WINDOWS, boot_ns
 from callboard.core.execution.stopping import StepTimeout
@@ -13,7 +13,7 @@ from callboard.core.execution.stopping import StepTimeout
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.backends.executors.leftovers import Leftovers
+    from callboard.backends.executors.runs.leftovers import Leftovers
 
 
 class Attempt:

@@ -24,8 +24,8 @@ from callboard.backends.durable.step_records import (
 )
 from callboard.backends.durable.step_values import decode_value, encode_value
 from callboard.backends.durable.waits import Checkpoint
-from callboard.backends.executors.django_db import in_database_thread
-from callboard.backends.executors.time_limit import raising
+from callboard.backends.executors.runs.django_db import in_database_thread
+from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.interpreter.async_timeouts import timeouts_of
 from callboard.backends.interpreter.job_threads import follow_anyio, follow_process_pools, follow_subprocesses
 from callboard.backends.interpreter.statements import is_database_error, replaces_interruption

@@ -12,7 +12,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 from callboard.backends.durable.step_memory import store_of_jobs
-from callboard.backends.executors.time_limit import raising
+from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.interpreter.imported import imported
 from callboard.backends.interpreter.statement_hooks import install, install_async
 from callboard.backends.interpreter.statements import cancel_statements, stacks_of, statements_in

@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from callboard.backends.durable.run_state import cleaning_up, in_loop, is_unwinding
-from callboard.backends.executors.leftovers import left_running
+from callboard.backends.executors.runs.leftovers import left_running
 from callboard.backends.interpreter.async_timeouts import main_task
 from callboard.backends.interpreter.call_sites import has_cleanup, job_frames
 from callboard.backends.system import NS, boot_ns

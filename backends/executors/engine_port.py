@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from callboard.backends.executors.leftovers import Leftovers
+from callboard.backends.executors.runs.leftovers import Leftovers
 from callboard.core.records import ErrorRecord
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.executors.programs import programs_of
+from callboard.backends.executors.runs.programs import programs_of
 from callboard.backends.executors.shared_memory import CPU_BEFORE
 from callboard.backends.system import NS, process_usage, reset_peak_memory, used_bytes
 from callboard.core.execution.runs import ChildEvent
@@ -15,10 +15,10 @@ from callboard.core.storage.ids import id_after
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.backends.executors.child_io import Channel
-    from callboard.backends.executors.child_jobs import Span
-    from callboard.backends.executors.job_runner import Batch
+    from callboard.backends.executors.pools.process_jobs import Span
+    from callboard.backends.executors.runs.job_runner import Batch
     from callboard.backends.executors.shared_memory import SharedState
+    from callboard.backends.executors.worker_process.output import Channel
 
 EVENT: Final = "job.usage"
 _LONG_S: Final = 1.0

@@ -15,8 +15,8 @@ from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends import forks
-from callboard.backends.executors.django_db import configured_database
-from callboard.backends.executors.job_runner import in_a_line
+from callboard.backends.executors.runs.django_db import configured_database
+from callboard.backends.executors.runs.job_runner import in_a_line
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

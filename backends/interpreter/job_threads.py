@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.durable.run_state import cleaning_up, current_step, starts_cleanup
 from callboard.backends.executors.engine_port import execution_of
-from callboard.backends.executors.programs import Programs, all_started
+from callboard.backends.executors.runs.programs import Programs, all_started
 from callboard.backends.interpreter.imported import imported
 from callboard.backends.interpreter.patches import install
 from callboard.core.job import job_here, lend_job, run_for_job

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
     from types import FrameType
 
-    from callboard.backends.executors.leftovers import Leftovers
+    from callboard.backends.executors.runs.leftovers import Leftovers
     from callboard.core.records import Token
 
     _Waits = dict[int, tuple[str, Any]]  # by thread
@@ -127,7 +127,7 @@ def _threads_of(token: Token, *, helpers: bool = True) -> dict[int, list[FrameTy
     """Return the stacks, innermost frame first, of a job's helper threads or of all threads that work for it."""
     calls = {(run_for_job.__module__, run_for_job.__name__): "context"}
     if not helpers:
-        calls["callboard.backends.executors.job_runner", "call"] = "self"
+        calls["callboard.backends.executors.runs.job_runner", "call"] = "self"
     found: dict[int, list[FrameType]] = {}
     for ident, frame in _current_frames().items():
         stack = [one for one, _ in walk_stack(frame)]

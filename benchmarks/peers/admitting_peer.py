@@ -85,7 +85,7 @@ def _redis_round(store: Any, room_after: Callable[[int, int], int]) -> int:
 
 def serve() -> None:
     """Be a node whose leader admits by bare statements."""
-    from callboard.actors.workflows import POLL_S, Flows  # noqa: PLC0415 - the agent needs none of this
+    from callboard.actors.leader.workflows import POLL_S, Flows  # noqa: PLC0415 - the agent needs none of this
     from callboard.cli.main import main  # noqa: PLC0415 - as above
     from callboard.core.limits.wait_lists import KEY  # noqa: PLC0415 - as above
     from callboard.core.limits.window import Window  # noqa: PLC0415 - as above

@@ -6,7 +6,7 @@ import hashlib
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.actors.commands import push_jobs
+from callboard.actors.admin.commands import push_jobs
 from callboard.api.bodies import FieldError, Pushed, to_json
 from callboard.api.jobs import tenant_of
 from callboard.api.problems import Refusal, invalid

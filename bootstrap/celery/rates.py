@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.backends.durable.step_memory import store_of_jobs
-from callboard.backends.executors.django_db import configured_database
+from callboard.backends.executors.runs.django_db import configured_database
 from callboard.connections import default_queue
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import InvalidArgument, StoreUnavailable

@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from callboard.backends.executors.time_limit import raising
+from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.celery.exceptions import SoftTimeLimitExceeded
 from callboard.core import errors

@@ -19,7 +19,7 @@ from celery.utils.imports import qualname, symbol_by_name
 from celery.utils.log import get_logger
 from kombu.serialization import prepare_accept_content
 
-from callboard.backends.executors.time_limit import raising
+from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.celery_broker import internals
 from callboard.celery_broker.backend import Backend

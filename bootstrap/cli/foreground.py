@@ -55,7 +55,7 @@ def load(config: Config, app: tuple[str, ...]) -> None:
 @contextmanager
 def as_on_a_node(definition: JobDefinition | None, *, trace: bool, as_json: bool) -> Generator[None]:
     """Run the start and stop hooks of a node and a worker process. `as_json` reserves standard output for JSON."""
-    from callboard.backends.executors.lifecycle_hooks import SLOT_VARIABLE, start_child, start_node, stop_child  # noqa: PLC0415 - as in load
+    from callboard.backends.executors.hosts.lifecycle_hooks import SLOT_VARIABLE, start_child, start_node, stop_child  # noqa: PLC0415 - as in load
     from callboard.backends.executors.stop_signal import NodeStopSignal  # noqa: PLC0415 - as in load
     from callboard.core.execution.stop_signal import put_up  # noqa: PLC0415 - as in load
     from callboard.testing.event_loops import wait_for  # noqa: PLC0415 - as in load
@@ -97,7 +97,7 @@ def _stopping_in(definition: JobDefinition) -> Generator[None]:
 
 def echo_raised(error: BaseException, *, debug: bool) -> int:
     """Print the job's traceback, open the debugger if asked, and return the exit code."""
-    from callboard.backends.executors.job_runner import describe  # noqa: PLC0415 - as in load
+    from callboard.backends.executors.runs.job_runner import describe  # noqa: PLC0415 - as in load
 
     if isinstance(error, BdbQuit):
         hint("the debugger was quit, which ended the job")

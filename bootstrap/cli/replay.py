@@ -82,7 +82,7 @@ def _replay_one(config: Config, app: tuple[str, ...], job_id: str, *, debug: boo
         with as_on_a_node(definition, trace=trace, as_json=as_json):
             result, error, waits = _run(row, definition)
     if as_json:
-        from callboard.backends.executors.job_runner import describe  # noqa: PLC0415 - as above
+        from callboard.backends.executors.runs.job_runner import describe  # noqa: PLC0415 - as above
 
         described = None if error is None else describe(error)
         echo_json({"id": row.id, "name": row.name, "completed": error is None and not waits, "result": result,
@@ -139,7 +139,7 @@ def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException 
     """Run the job. Return its result, its exception, and a description of what it would wait for."""
     from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in replay
     from callboard.backends.durable.step_memory import store_of_jobs  # noqa: PLC0415 - as in replay
-    from callboard.backends.executors.job_runner import Runs  # noqa: PLC0415 - as in replay
+    from callboard.backends.executors.runs.job_runner import Runs  # noqa: PLC0415 - as in replay
     from callboard.core.execution.error_groups import parts_of  # noqa: PLC0415 - as in replay
     from callboard.core.execution.large_results import whole  # noqa: PLC0415 - as in replay
     from callboard.core.execution.outcome import QueueDefaults  # noqa: PLC0415 - as in replay

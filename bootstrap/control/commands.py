@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import structs
 
-from callboard.actors.commands import obey
+from callboard.actors.admin.commands import obey
 from callboard.backends.system import user_id
 from callboard.config.environment_keys import CLUSTER_KEY, secret_of_environment
 from callboard.control.discovery import live_nodes
@@ -107,7 +107,7 @@ def carry_out(store: JobStore, command: Message, on_progress: ProgressCallback |
 
 def entry_saved(store: JobStore, row: ScheduleRow, was: Sequence[ScheduleRow], by: str) -> None:
     """Add a cron entry saved through a form to the list of changes. `was` holds its previous version, if any."""
-    from callboard.actors.audit import record_entry  # noqa: PLC0415 - keeps a producer's import fast
+    from callboard.actors.admin.audit import record_entry  # noqa: PLC0415 - keeps a producer's import fast
 
     try:
         record_entry(store, row, next(iter(was), None), by)

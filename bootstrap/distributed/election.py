@@ -10,7 +10,7 @@ import traceback
 from functools import partial
 from typing import TYPE_CHECKING, Final, assert_never
 
-from callboard.actors.io_thread import IoThread
+from callboard.actors.framework.io_thread import IoThread
 from callboard.core.cluster import election as el
 from callboard.core.errors import QueueError
 from callboard.core.messages import (

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pykka
 
-from callboard.actors.base import CLUSTER, DISPATCHER, HEARTBEAT
-from callboard.actors.directory import ask_later, message_of
+from callboard.actors.framework.base import CLUSTER, DISPATCHER, HEARTBEAT
+from callboard.actors.framework.directory import ask_later, message_of
 from callboard.backends.system import peer_uid, user_id
 from callboard.control.commands import this_user
 from callboard.control.socket_file import ControlSocket, open_control_socket
@@ -55,7 +55,7 @@ from callboard.stores import RELAY_GREETING
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.actors.directory import Directory
+    from callboard.actors.framework.directory import Directory
     from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.messages import EventLine, Message
     from callboard.core.ports import Clock

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from prometheus_client.metrics_core import Metric
 
-    from callboard.actors.base import Parts
+    from callboard.actors.framework.base import Parts
     from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.ports import JobStore
     from callboard.status import NodeView

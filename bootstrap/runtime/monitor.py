@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import pykka
 
-from callboard.actors.base import SUPERVISOR
+from callboard.actors.framework.base import SUPERVISOR
 from callboard.core.execution.readiness import Readiness
 from callboard.core.messages import Hello
 from callboard.runtime.listener import Answer, Listener, text_response
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from prometheus_client.metrics_core import Metric
 
-    from callboard.actors.base import Parts
+    from callboard.actors.framework.base import Parts
     from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.ports import JobStore
     from callboard.runtime.metrics import NodeMetrics

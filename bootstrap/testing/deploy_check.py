@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 from callboard.backends.durable.dry_run import DryRun
-from callboard.backends.executors.job_runner import Ending, Runs
-from callboard.backends.executors.time_limit import raising
+from callboard.backends.executors.runs.job_runner import Ending, Runs
+from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import read_body
 from callboard.core.durable.memory import last_calls

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from contextvars import Context, ContextVar, copy_context
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.executors.django_db import uses_django
+from callboard.backends.executors.runs.django_db import uses_django
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Generator

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from callboard.backends.executors.django_db import uses_django
+from callboard.backends.executors.runs.django_db import uses_django
 from callboard.connections import stand_in
 from callboard.core.checks import whole
 from callboard.core.errors import InvalidArgument, QueueError

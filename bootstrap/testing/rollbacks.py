@@ -10,7 +10,7 @@ from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
-from callboard.backends.executors.django_db import uses_django
+from callboard.backends.executors.runs.django_db import uses_django
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence

@@ -17,7 +17,7 @@ from starlette.middleware import Middleware
 from starlette.responses import PlainTextResponse, RedirectResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from callboard.backends.executors.django_db import django_connections, uses_django
+from callboard.backends.executors.runs.django_db import django_connections, uses_django
 from callboard.client import Client
 from callboard.config.settings import DEFAULT_STORE
 from callboard.core.checks import did_you_mean, single_values

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 import msgspec
 
-from callboard.actors.audit import in_force
+from callboard.actors.admin.audit import in_force
 from callboard.core.cluster.command_check import check_command
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.messages import ADMIN_COMMANDS as MESSAGES

@@ -1,4 +1,4 @@
-"""The leader's state machine between dispatch rounds. `actors/rounds.py` runs it.
+"""The leader's state machine between dispatch rounds. `actors/leader/rounds.py` runs it.
 
 A round reads the ready counts and assigns jobs. If nothing was assigned, the leader waits, and the store notifies it
 when that may have changed (`LeaderStore.assign`). Jobs of closed queues don't count as ready.

@@ -10,9 +10,9 @@ from fake_host import FakeExecutor
 from kit import eventually
 
 from callboard.actors import worker
-from callboard.actors.completion_log import CompletionLog
-from callboard.actors.completions import CompletionBuffer
-from callboard.actors.outbox import Outbox, frees_nothing
+from callboard.actors.pool.completion_log import CompletionLog
+from callboard.actors.pool.completions import CompletionBuffer
+from callboard.actors.pool.outbox import Outbox, frees_nothing
 from callboard.core.execution.held_jobs import HeldJobs
 from callboard.core.execution.meter import Meter
 from callboard.core.execution.runs import ChildEvent, EndKind, RunEnd

@@ -9,7 +9,7 @@ import threading
 import pytest
 from kit import eventually
 
-from callboard.actors import broadcast
+from callboard.actors.admin import broadcast
 from callboard.core.cluster.envelope import CLIENT, PROGRAM_MARK, ClusterKeys, Kind, Sender, unseal
 from callboard.core.cluster.socket_messages import AskJobs, KnownJobs
 from callboard.core.codec import encode

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from kit import eventually
 
-from callboard.actors.base import WORKER
-from callboard.actors.completions import CompletionBuffer
-from callboard.actors.intake import Fetcher
+from callboard.actors.framework.base import WORKER
+from callboard.actors.pool.completions import CompletionBuffer
+from callboard.actors.pool.intake import Fetcher
 from callboard.core.codec import SEALED
 from callboard.core.messages import EndsReady, TakeAnswered
 from callboard.core.records import AssignedRange, SessionId, Step, TakenJob, TakenJobs, Token

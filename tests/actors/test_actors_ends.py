@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from kit import eventually
 
-from callboard.actors.completions import CompletionBuffer
-from callboard.actors.outbox import BATCH_MAX, BATCH_MAX_BYTES, batch_size
+from callboard.actors.pool.completions import CompletionBuffer
+from callboard.actors.pool.outbox import BATCH_MAX, BATCH_MAX_BYTES, batch_size
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.records import Backoff, ErrorRecord, Held, JobState, Outcome, OutcomeKind, Step, Token
 

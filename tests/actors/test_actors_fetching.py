@@ -1,6 +1,6 @@
 """A Worker's takes never pile up, even if the store is slower than its notifications: outcomes would wait."""
 
-from callboard.actors.intake import Fetcher
+from callboard.actors.pool.intake import Fetcher
 from callboard.core.errors import StoreUnavailable
 from callboard.core.records import TakenJobs
 

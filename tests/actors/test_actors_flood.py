@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from kit import eventually
 
-from callboard.actors import mailbox
+from callboard.actors.framework import mailbox
 from callboard.backends.store.memory import MemoryStore
 from callboard.core.codec import encode
 from callboard.core.errors import QueueFull

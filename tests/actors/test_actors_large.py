@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 from kit import eventually
 
-from callboard.actors.intake import Fetcher
+from callboard.actors.pool.intake import Fetcher
 from callboard.core.execution.prefetch import TAKE_MAX_BYTES
 from callboard.core.records import AssignedRange, NewJob, Step, TakenJob, TakenJobs, Token
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 
-from callboard.actors.directory import ask_later
+from callboard.actors.framework.directory import ask_later
 from callboard.core.messages import Done, ForgetFailed, PurgeQueue, RetryAllFailed
 
 

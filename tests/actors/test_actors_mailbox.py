@@ -7,7 +7,7 @@ import threading
 import pytest
 from pykka._envelope import Envelope
 
-from callboard.actors.mailbox import Mailbox
+from callboard.actors.framework.mailbox import Mailbox
 from callboard.core.errors import QueueFull
 from callboard.core.messages import DesiredChanged, Freed, Hello, Notified, PushJobs
 

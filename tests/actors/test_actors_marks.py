@@ -10,7 +10,7 @@ import pytest
 from fake_host import FakeExecutor
 from kit import eventually
 
-from callboard.actors.start_marks import StartMarks
+from callboard.actors.pool.start_marks import StartMarks
 from callboard.core.errors import StoreUnavailable
 from callboard.core.execution.runs import EndKind, RunEnd, RunningJob
 from callboard.core.records import CancelResult, Epoch, Held, JobState, Token

@@ -9,7 +9,7 @@ import pasts
 import pytest
 from kit import eventually
 
-from callboard.actors.minute_stats import PoolMinutes, to_next_minute_s
+from callboard.actors.admin.minute_stats import PoolMinutes, to_next_minute_s
 from callboard.backends.store.encrypted import sealed
 from callboard.backends.store.memory import MemoryStore
 from callboard.core.errors import StoreUnavailable

@@ -4,7 +4,7 @@ import threading
 
 from kit import eventually
 
-from callboard.actors.outbox import Outbox
+from callboard.actors.pool.outbox import Outbox
 from callboard.core.errors import StoreUnavailable
 from callboard.core.messages import FlushDue
 from callboard.core.records import Epoch, FinishReceipt, Held, Outcome, OutcomeKind, Token

@@ -8,7 +8,7 @@ import time
 import pytest
 from kit import eventually
 
-from callboard.actors.completions import progress_of
+from callboard.actors.pool.completions import progress_of
 from callboard.core.errors import StoreUnavailable
 from callboard.core.execution.runs import ChildEvent
 from callboard.core.messages import Adjust

@@ -8,7 +8,7 @@ import pytest
 from kit import eventually
 
 from callboard import testing
-from callboard.actors.pruner import Pruner
+from callboard.actors.leader.pruner import Pruner
 from callboard.backends.store.memory import MemoryStore
 from callboard.core.config import NodeConfig
 from callboard.core.errors import StoreUnavailable

@@ -7,7 +7,7 @@ import threading
 import pytest
 from kit import eventually
 
-from callboard.actors.commands import execute
+from callboard.actors.admin.commands import execute
 from callboard.core.execution.prefetch import Supply
 from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.messages import PurgeQueue, StopKey

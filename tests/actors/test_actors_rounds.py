@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from kit import eventually
 
-from callboard.actors import start_permits
+from callboard.actors.pool import start_permits
 from callboard.core.errors import StoreUnavailable
 from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import KeyLimit, NewJob
@@ -35,7 +35,7 @@ def run_under_one_key(bench):
 @pytest.mark.parametrize("rate", [None, 100])
 def test_a_permit_is_read_only_under_a_rate(bench, began, monkeypatch, rate):
     asked, take = [], start_permits.take_permits
-    monkeypatch.setattr("callboard.actors.intake.Intake.reconcile", lambda _self: None)  # it may find a job first
+    monkeypatch.setattr("callboard.actors.pool.intake.Intake.reconcile", lambda _self: None)  # it may find a job first
     monkeypatch.setattr(start_permits, "take_permits",
                         lambda store, jobs, *more: asked.extend(job.id for job in jobs) or take(store, jobs, *more))
     bench.store.set_key("k", KeyLimit(1, rate))

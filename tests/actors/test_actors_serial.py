@@ -7,7 +7,7 @@ import threading
 import pytest
 from kit import eventually
 
-from callboard.actors.workflows import Flows
+from callboard.actors.leader.workflows import Flows
 from callboard.core.errors import StoreUnavailable
 from callboard.core.limits import handover, serial
 from callboard.core.limits.key_spec import KeySpec, pack_about

@@ -6,10 +6,10 @@ import threading
 
 from kit import eventually
 
-from callboard.actors.base import HEARTBEAT, WORKER
+from callboard.actors.framework.base import HEARTBEAT, WORKER
 from callboard.actors.heartbeat import Heartbeat
-from callboard.actors.intake import Intake
-from callboard.actors.rounds import Delivery
+from callboard.actors.leader.rounds import Delivery
+from callboard.actors.pool.intake import Intake
 from callboard.actors.worker import Worker
 from callboard.core.errors import StoreUnavailable
 from callboard.core.messages import Crash, PoolChanged, SessionOpened, SessionOver

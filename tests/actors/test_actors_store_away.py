@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from unittest.mock import Mock
 
-from callboard.actors.leadership import LeaderHealth
+from callboard.actors.leader.leadership import LeaderHealth
 from callboard.core.errors import StoreUnavailable
 from callboard.testing import FakeClock
 

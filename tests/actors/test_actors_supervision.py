@@ -7,7 +7,7 @@ import threading
 import pytest
 from kit import eventually
 
-from callboard.actors import outbox
+from callboard.actors.pool import outbox
 from callboard.core.errors import StoreUnavailable
 from callboard.core.execution.run_entries import put_forgiven
 from callboard.core.execution.runs import EndKind, RunEnd

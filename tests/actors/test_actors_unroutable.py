@@ -7,7 +7,7 @@ import time
 
 from kit import eventually, hours_from
 
-from callboard.actors import unroutable
+from callboard.actors.leader import unroutable
 from callboard.core.codec import SEALED
 from callboard.core.definitions.signature_compat import mark
 from callboard.core.execution.runs import EndKind, RunEnd

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 from kit import eventually
 
-from callboard.actors.recalls import Recalls
+from callboard.actors.pool.recalls import Recalls
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.messages import AskStatus, CancelJobs, Freed, NodeStatus, Refused, Scale
 from callboard.core.records import CancelResult, Desired, JobState, Token

@@ -6,7 +6,9 @@ import threading
 import time
 from pathlib import Path
 
-from callboard.actors import commands, dispatcher, mailbox
+from callboard.actors import dispatcher
+from callboard.actors.admin import commands
+from callboard.actors.framework import mailbox
 from callboard.core.body import encode_body
 from callboard.core.errors import QueueFull
 from callboard.core.messages import PushJobs

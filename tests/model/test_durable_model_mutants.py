@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from durable_checks import differences_in_memory, model_of, restarted_models
 
-from callboard.actors import workflows
+from callboard.actors.leader import workflows
 from callboard.backends.durable import inbox_waits, run_state, stops
 from callboard.backends.durable.job_steps import JobSteps
 from callboard.backends.durable.run_state import Call, RunState
 from callboard.backends.durable.step_calls import StepCall
 from callboard.backends.durable.value_buffer import ValueBuffer
-from callboard.backends.executors.job_runner import Run
+from callboard.backends.executors.runs.job_runner import Run
 from callboard.core.durable import ending, restarts
 from callboard.core.durable.events import Receiver
 from callboard.core.leader import retry_now

@@ -6,11 +6,11 @@ import math
 
 from simmutants import each, expect_caught
 
-from callboard.actors import failure_detector
 from callboard.actors.heartbeat import Heartbeat
-from callboard.actors.intake import Intake
-from callboard.actors.leadership import Leadership
-from callboard.actors.start_marks import StartMarks
+from callboard.actors.leader import failure_detector
+from callboard.actors.leader.leadership import Leadership
+from callboard.actors.pool.intake import Intake
+from callboard.actors.pool.start_marks import StartMarks
 from callboard.backends.store.memory import MemoryStore, nodes, table
 from callboard.backends.store.memory.rows import JobRow
 from callboard.backends.store.memory.table import Table

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors import admission as leading
+from callboard.actors.leader import admission as leading
 from callboard.core.limits import admission, start_permits
 from callboard.core.limits.admission import Admission
 from callboard.core.limits.key_capacity import KeyCapacity, RateWindow

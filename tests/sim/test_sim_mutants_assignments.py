@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.outbox import Outbox
+from callboard.actors.pool.outbox import Outbox
 from callboard.core.execution import held_jobs
 from callboard.core.execution.held_jobs import HeldJobs
 from callboard.core.records import AssignedRange, Completed, Held, TokenRange

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.intake import Fetcher
+from callboard.actors.pool.intake import Fetcher
 from callboard.backends.store.memory import base, direct_dispatch, leader
 from callboard.backends.store.memory.table import Table
 

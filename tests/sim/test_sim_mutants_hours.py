@@ -6,7 +6,7 @@ import math
 
 from simmutants import each, expect_caught
 
-from callboard.actors import rounds
+from callboard.actors.leader import rounds
 from callboard.core.leader import dispatch
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.start_permits import StartPermits
+from callboard.actors.pool.start_permits import StartPermits
 from callboard.core.limits import start_permits
 from callboard.core.limits.handover import PoolKeys
 from callboard.core.limits.permits import PREFETCHED, Start

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.outliers import OutlierDetector
+from callboard.actors.leader.outliers import OutlierDetector
 from callboard.core.leader import outliers
 from callboard.testing.simulation.outliers import has_outlier
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.start_permits import StartPermits
+from callboard.actors.pool.start_permits import StartPermits
 from callboard.core.durable import state
 from callboard.core.limits import stored_admission as admission
 from callboard.core.limits.admission import Admission

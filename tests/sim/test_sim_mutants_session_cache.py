@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors import rounds
+from callboard.actors.leader import rounds
 from callboard.backends.store.memory import operators
 from callboard.backends.store.memory.table import Changes, Table
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simmutants import SEEDS, each, expect_caught
 
-from callboard.actors import wakeups as acting
+from callboard.actors.leader import wakeups as acting
 from callboard.backends.durable import job_waits
 from callboard.backends.durable.event_waits import Receive
 from callboard.backends.durable.job_waits import JobWaits

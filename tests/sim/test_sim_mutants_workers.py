@@ -5,8 +5,8 @@ from __future__ import annotations
 from simmutants import each, expect_caught
 
 from callboard.actors.heartbeat import Heartbeat
-from callboard.actors.intake import Intake
-from callboard.actors.outbox import Outbox
+from callboard.actors.pool.intake import Intake
+from callboard.actors.pool.outbox import Outbox
 from callboard.backends.store.memory import table
 
 

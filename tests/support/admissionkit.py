@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from storekit import Rig, job
 
-from callboard.actors import workflows
-from callboard.actors.admission import AdmissionControl
+from callboard.actors.leader import workflows
+from callboard.actors.leader.admission import AdmissionControl
 from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.stored_stops import order_stop
 from callboard.core.messages import StopKey

@@ -199,7 +199,7 @@ def close() -> None:
 
 def _serve(address: str) -> None:
     """Fork for each that asks, and tell it of the end; return in the fork that is to be the program."""
-    from callboard.backends.executors import linux  # noqa: PLC0415 - the tests' side needs none of it
+    from callboard.backends.executors.hosts import linux  # noqa: PLC0415 - the tests' side needs none of it
 
     host = os.getpid()
     gc.collect()

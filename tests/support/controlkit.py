@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 import pykka
 
-from callboard.actors.base import DISPATCHER
-from callboard.actors.directory import Directory
+from callboard.actors.framework.base import DISPATCHER
+from callboard.actors.framework.directory import Directory
 from callboard.backends.clock import SystemClock
 from callboard.core.cluster.frames import HEADER_BYTES
 from callboard.core.definitions.job_spec import JobSpec

@@ -14,7 +14,7 @@ from storecontents import everything
 
 import callboard
 from callboard import current_job
-from callboard.actors.commands import obey
+from callboard.actors.admin.commands import obey
 from callboard.backends.result_files import result_files
 from callboard.core.kv.kinds import KINDS
 from callboard.core.kv.store import scan

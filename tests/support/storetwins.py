@@ -17,8 +17,8 @@ from storekit import BOOM, Rig, held, job
 from storeplaces import PLACES, rigs
 from workflowkit import jobs_of, step
 
-from callboard.actors import workflows
-from callboard.actors.admission import AdmissionControl
+from callboard.actors.leader import workflows
+from callboard.actors.leader.admission import AdmissionControl
 from callboard.core.errors import QueueError
 from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.wait_lists import unpack_joined

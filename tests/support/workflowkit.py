@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from storekit import Rig, job
 
-from callboard.actors import workflows
+from callboard.actors.leader import workflows
 from callboard.core.records import NewJob
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.workflows.plan import At, StepPlan

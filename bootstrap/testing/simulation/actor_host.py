@@ -9,15 +9,15 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from callboard.actors.leadership import Leadership
-from callboard.actors.mailbox import Mailbox
+from callboard.actors.framework.mailbox import Mailbox
+from callboard.actors.leader.leadership import Leadership
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from pykka._envelope import Envelope
 
-    from callboard.actors.base import Actor
+    from callboard.actors.framework.base import Actor
 
     from .world import Process, World
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from customerkit import entries
 
-from callboard.actors.pruner import Pruner
+from callboard.actors.leader.pruner import Pruner
 from callboard.core.celery_broker import beat, catalog, results, revoked
 from callboard.core.celery_broker.messages import Message
 from callboard.core.config import NodeConfig

@@ -8,7 +8,7 @@ import pytest
 from durable_rig import Days
 
 import callboard
-from callboard.actors.pruner import CHECK_S, Pruner
+from callboard.actors.leader.pruner import CHECK_S, Pruner
 from callboard.core.config import NodeConfig
 from callboard.core.durable import approvals
 from callboard.core.kv.kinds import APPROVAL

@@ -13,7 +13,7 @@ from storekit import WAIT_S
 import callboard
 from callboard.backends.durable import async_batches, run_state, stream_writer
 from callboard.backends.durable.step_memory import jobs_come_from
-from callboard.backends.executors.job_runner import Runs
+from callboard.backends.executors.runs.job_runner import Runs
 from callboard.backends.system import boot_ns
 from callboard.core.execution.run_entries import read_memory
 from callboard.core.job import enter_job

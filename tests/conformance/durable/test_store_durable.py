@@ -11,8 +11,8 @@ import pytest
 from durable_rig import DAY_S, Days
 
 import callboard
-from callboard.actors.round_writer import RoundWriter
-from callboard.actors.wakeups import wake
+from callboard.actors.leader.round_writer import RoundWriter
+from callboard.actors.leader.wakeups import wake
 from callboard.backends.durable import job_waits
 from callboard.core.definitions.hooks import hooks
 from callboard.core.durable import events

@@ -9,9 +9,9 @@ from durable_rig import DAY_S, Days
 
 import callboard
 from callboard import current_job
-from callboard.actors import workflows
-from callboard.actors.commands import execute
-from callboard.actors.outbox import Outbox
+from callboard.actors.admin.commands import execute
+from callboard.actors.leader import workflows
+from callboard.actors.pool.outbox import Outbox
 from callboard.core.codec import encode
 from callboard.core.durable.dependents import awaited_by_end
 from callboard.core.durable.events import event_id

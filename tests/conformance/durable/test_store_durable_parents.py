@@ -6,7 +6,7 @@ import pytest
 from durable_rig import Days
 
 import callboard
-from callboard.actors import wakeups, workflows
+from callboard.actors.leader import wakeups, workflows
 from callboard.core.durable.wakeups import EARLY_MAX
 from callboard.core.errors import StoreUnavailable
 from callboard.core.kv.kinds import WAKES

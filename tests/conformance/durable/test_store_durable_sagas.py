@@ -9,7 +9,7 @@ from durable_rig import DAY_S, Days
 
 import callboard
 from callboard import current_job, event
-from callboard.actors.commands import execute
+from callboard.actors.admin.commands import execute
 from callboard.core.durable import sagas
 from callboard.core.durable.children import children_of
 from callboard.core.errors import Conflict

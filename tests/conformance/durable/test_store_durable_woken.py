@@ -9,7 +9,7 @@ from durable_rig import DAY_S, Days
 from storekit import BOOM, ids
 
 import callboard
-from callboard.actors.commands import execute
+from callboard.actors.admin.commands import execute
 from callboard.core.error_record import decode_error
 from callboard.core.kv.kinds import PROGRESS, WAKES
 from callboard.core.kv.values import Change, InList, Put

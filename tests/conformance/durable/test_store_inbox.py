@@ -11,9 +11,9 @@ from durable_rig import DAY_S, Days
 
 import callboard
 from callboard import current_job
-from callboard.actors import workflows
-from callboard.actors.commands import execute
-from callboard.actors.inboxes import InboxSweep
+from callboard.actors.admin.commands import execute
+from callboard.actors.leader import workflows
+from callboard.actors.leader.inboxes import InboxSweep
 from callboard.core.durable import inbox
 from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure

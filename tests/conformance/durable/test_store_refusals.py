@@ -10,8 +10,8 @@ from durable_rig import DAY_S, Days
 
 import callboard
 from callboard import current_job
-from callboard.actors.commands import execute
-from callboard.actors.pruner import Pruner
+from callboard.actors.admin.commands import execute
+from callboard.actors.leader.pruner import Pruner
 from callboard.backends.durable.job_steps import JobSteps
 from callboard.core.config import NodeConfig
 from callboard.core.errors import Conflict

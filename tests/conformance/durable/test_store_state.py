@@ -7,7 +7,7 @@ from durable_rig import Days
 
 import callboard
 from callboard import current_job
-from callboard.actors.outbox import Outbox
+from callboard.actors.pool.outbox import Outbox
 from callboard.core.durable import state
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import Change, InList

@@ -10,7 +10,7 @@ from durable_rig import DAY_S
 
 import callboard
 from callboard import current_job
-from callboard.actors.minute_stats import record_waiting
+from callboard.actors.admin.minute_stats import record_waiting
 from callboard.core.definitions.hooks import hooks
 from callboard.core.durable.state_owners import folded_labels_of
 from callboard.core.erasure.customer import Customer

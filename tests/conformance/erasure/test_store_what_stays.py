@@ -10,7 +10,7 @@ from durable_rig import DAY_S, Days
 
 import callboard
 from callboard import current_job
-from callboard.actors.commands import execute
+from callboard.actors.admin.commands import execute
 from callboard.core.durable import approvals, inbox
 from callboard.core.durable.state_expiry import expire_states
 from callboard.core.durable.state_owners import OWNERS, SUFFIX

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from kit import eventually
 
 import callboard
-from callboard.actors import output_writer
+from callboard.actors.pool import output_writer
 from callboard.core.errors import StoreUnavailable
 from callboard.core.execution import output
 from callboard.core.execution.output import Line, Printed

@@ -10,8 +10,8 @@ from customerkit import add_customer, ask, echo, engine_with_files, entries
 from durable_rig import DAY_S
 
 import callboard
-from callboard.actors.commands import execute
-from callboard.actors.pruner import Pruner
+from callboard.actors.admin.commands import execute
+from callboard.actors.leader.pruner import Pruner
 from callboard.core.cluster.envelope import ClusterKeys
 from callboard.core.cluster.node_requests import asking
 from callboard.core.cluster.node_status import put_status

@@ -13,8 +13,9 @@ from durable_rig import DAY_S, Days
 
 import callboard
 from callboard import chain, current_job
-from callboard.actors import commands, workflows
-from callboard.actors.pruner import TagSweep
+from callboard.actors.admin import commands
+from callboard.actors.leader import workflows
+from callboard.actors.leader.pruner import TagSweep
 from callboard.core.durable.sagas import PARKED_MS, put_saga
 from callboard.core.durable.state import all_states
 from callboard.core.kv.kinds import SAGA

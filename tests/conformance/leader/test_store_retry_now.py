@@ -8,7 +8,7 @@ import pytest
 from durable_rig import Days
 
 import callboard
-from callboard.actors.commands import execute
+from callboard.actors.admin.commands import execute
 from callboard.core.errors import NotFound
 from callboard.core.leader.retry_now import waits_to_retry
 from callboard.core.messages import RetryFailed

@@ -6,7 +6,7 @@ import pytest
 from durable_rig import Days
 
 import callboard
-from callboard.actors import wakeups, workflows
+from callboard.actors.leader import wakeups, workflows
 from callboard.core.durable.events import Call, put_call
 from callboard.core.kv.kinds import AWAITS, WAKES
 from callboard.core.kv.values import ByIds, Change, InList, Put

@@ -7,7 +7,7 @@ import threading
 import pytest
 from storekit import WAIT_S, Rig, claim, held, ids
 
-from callboard.actors.unroutable import with_needs
+from callboard.actors.leader.unroutable import with_needs
 from callboard.core.definitions.signature_compat import mark as mark_of
 from callboard.core.errors import StaleEpoch
 from callboard.core.leader.unroutable import digest, takes, unknown, unroutable_list

@@ -6,7 +6,7 @@ import pytest
 from admissionkit import Leader, S, limited, line_of
 from storekit import BOOM, Rig, held, job
 
-from callboard.actors import workflows
+from callboard.actors.leader import workflows
 from callboard.core.errors import StaleEpoch
 from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.limits.wait_lists import KEY, RESTS, SHARE, TENANT, unpack_joined

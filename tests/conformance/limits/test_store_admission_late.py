@@ -9,7 +9,7 @@ import pytest
 from admissionkit import Leader, limited
 from storekit import BOOM, Rig, job
 
-from callboard.actors import workflows
+from callboard.actors.leader import workflows
 from callboard.core.errors import StoreUnavailable
 from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import JobState, KeyLimit, OutcomeKind

@@ -11,7 +11,7 @@ from durable_rig import Days
 from storekit import held
 
 import callboard
-from callboard.actors.admission import CHECK_S
+from callboard.actors.leader.admission import CHECK_S
 from callboard.core.kv.values import Change
 from callboard.core.records import JobState, Outcome, OutcomeKind, PoolReport, QueueShare
 

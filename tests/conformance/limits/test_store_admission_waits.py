@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from admissionkit import Leader, limited, stop
 from storekit import Rig, job
 
-from callboard.actors import waiter_counts
+from callboard.actors.leader import waiter_counts
 from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring import waits as keywaits

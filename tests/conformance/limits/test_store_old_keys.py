@@ -7,7 +7,7 @@ from admissionkit import limited, stop
 from serialkit import Cluster, serial
 from storekit import BOOM, Rig, job
 
-from callboard.actors import key_loader
+from callboard.actors.leader import key_loader
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import Change, Put
 from callboard.core.limits import loaded_keys, stored_admission, stored_stops, waiting_jobs

@@ -8,7 +8,7 @@ import pytest
 from admissionkit import Leader, limited
 from storekit import job
 
-from callboard.actors.commands import execute, obey
+from callboard.actors.admin.commands import execute, obey
 from callboard.core.execution.outcome import not_admitted
 from callboard.core.execution.recalls import RECALL, recalls_for
 from callboard.core.kv.values import Change, InList, Put

@@ -9,7 +9,7 @@ from admissionkit import limited
 from serialkit import Cluster, serial
 from storekit import BOOM, Rig
 
-from callboard.actors import workflows
+from callboard.actors.leader import workflows
 from callboard.core.kv.values import Change
 from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.start_permits import take_permits

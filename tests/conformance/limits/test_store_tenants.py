@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from admissionkit import Leader, limited
 
-from callboard.actors import waiter_counts
+from callboard.actors.leader import waiter_counts
 from callboard.core.limits import waiter_counts as tenants
 from callboard.core.limits.wait_lists import tenant_and_keys
 from callboard.core.limits.waiter_counts import Part, TenantWait

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from storekit import BOOM, Rig, ids, job
 
-from callboard.actors import workflows as flows
+from callboard.actors.leader import workflows as flows
 from callboard.core.errors import InvalidArgument
 from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import DueTime, JobState, MinuteEntry, NewJob, OutcomeKind, WaitingCount

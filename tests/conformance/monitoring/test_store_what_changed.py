@@ -98,7 +98,7 @@ def test_an_order_holds_though_it_can_not_be_kept(rig: Rig, monkeypatch, caplog)
     def away(*_):
         raise StoreUnavailable("gone just then")
 
-    monkeypatch.setattr("callboard.actors.audit.record", away)
+    monkeypatch.setattr("callboard.actors.admin.audit.record", away)
     give(rig, SetPaused("q", paused=True))
     assert rig.counts().paused
     assert "missing in the list of changes: gone just then" in caplog.text

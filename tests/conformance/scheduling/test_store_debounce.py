@@ -11,7 +11,7 @@ from durable_rig import Days
 
 import callboard
 from callboard import Unique
-from callboard.actors.commands import execute
+from callboard.actors.admin.commands import execute
 from callboard.core.errors import CodecError, StaleEpoch
 from callboard.core.kv.compare_and_set import ask_guard
 from callboard.core.kv.values import ByIds, Change, Put

@@ -22,7 +22,7 @@ from storeplaces import PLACES, rigs
 from storetwins import Twins
 
 import callboard
-from callboard.actors.admission import AdmissionControl
+from callboard.actors.leader.admission import AdmissionControl
 from callboard.backends.store.migration import copy_redis, copying, run, sql_parts
 from callboard.cli import copying as command
 from callboard.cli.main import cli

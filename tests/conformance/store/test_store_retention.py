@@ -9,7 +9,7 @@ from durable_rig import Days
 from storekit import BOOM, Rig, ids
 
 import callboard
-from callboard.actors.pruner import Pruner
+from callboard.actors.leader.pruner import Pruner
 from callboard.core.config import NodeConfig
 from callboard.core.durable import state
 from callboard.core.durable.state_expiry import STATE_AGE

@@ -11,8 +11,8 @@ from durable_rig import Days
 
 import callboard
 from callboard import Unique, Workflow, result
-from callboard.actors.commands import execute
-from callboard.actors.pruner import Pruner
+from callboard.actors.admin.commands import execute
+from callboard.actors.leader.pruner import Pruner
 from callboard.core.config import NodeConfig
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv.values import Change, InList, Put

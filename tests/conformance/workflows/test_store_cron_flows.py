@@ -9,7 +9,7 @@ from durable_rig import Days
 
 import callboard
 from callboard import Workflow, result
-from callboard.actors.commands import execute
+from callboard.actors.admin.commands import execute
 from callboard.core.errors import PayloadTooLarge
 from callboard.core.kv.values import InList
 from callboard.core.messages import RunSchedule

@@ -8,7 +8,7 @@ import pytest
 from storekit import BOOM, Rig, job
 from workflowkit import jobs_of, settle, step
 
-from callboard.actors import workflows
+from callboard.actors.leader import workflows
 from callboard.core.errors import Conflict
 from callboard.core.records import CancelResult, JobState, Outcome, OutcomeKind, Token
 from callboard.core.workflows.progress import CHECK_ENDED_S, CHECK_S, pack_addition

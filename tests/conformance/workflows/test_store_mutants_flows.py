@@ -18,7 +18,7 @@ from storetwins import Twins
 from suites import suite
 from workflowmutants import expect_caught, replaced
 
-from callboard.actors import admission as leading
+from callboard.actors.leader import admission as leading
 from callboard.backends.store.memory import base, table
 from callboard.backends.store.memory import kv as memory_kv
 from callboard.backends.store.redis import scripts

@@ -13,7 +13,7 @@ from faultkit import FULL, READY_S, boot_s, halt, tell
 from faultstores import SHORT, with_mutants
 from kit import eventually, family, state_of
 
-from callboard.actors.mailbox import MAILBOX_MAX
+from callboard.actors.framework.mailbox import MAILBOX_MAX
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120)]
 

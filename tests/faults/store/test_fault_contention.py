@@ -102,7 +102,7 @@ def drain(made, names, seconds):
     before = len(taken_by(made.folder))
     stop = made.folder / "stop"
     stop.unlink(missing_ok=True)
-    takers = [made.program(name, "fault_taker.py", url, name, str(made.folder), str(CAPACITY)) for name in names]
+    takers = [made.program(name, "store/fault_taker.py", url, name, str(made.folder), str(CAPACITY)) for name in names]
     feeder.start()
     eventually(lambda: len(leaders.stores[0].sessions()) == len(names) or not all(t.alive for t in takers), READY_S,
                "the nodes are there")

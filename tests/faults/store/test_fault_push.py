@@ -30,7 +30,7 @@ class Pushing:
     def start(self):
         self.starts += 1
         arguments = [self.fleet.url, str(self.fleet.folder), str(self.jobs), str(SELF_KILLS)]
-        return self.fleet.program(f"pusher.{self.starts}", "fault_pusher.py", *arguments, *self.plants)
+        return self.fleet.program(f"pusher.{self.starts}", "store/fault_pusher.py", *arguments, *self.plants)
 
     def lines(self, name):
         path = self.fleet.folder / name

@@ -30,7 +30,7 @@ def test_an_acknowledged_push_survives_kill_9_of_the_store(fleet, kind):
     nodes = fleet(kind=kind, slots=4)
     server = nodes.store.server
     nodes.start_all("n1", "n2")
-    pusher = nodes.program("pusher", "fault_pusher.py", nodes.url, str(nodes.folder), str(PUSHES), "0")
+    pusher = nodes.program("pusher", "store/fault_pusher.py", nodes.url, str(nodes.folder), str(PUSHES), "0")
 
     def lines(name):
         path = nodes.folder / name

@@ -28,7 +28,7 @@ def breaks_what_comes_after_it():
     def broken(*_):
         raise RuntimeError("a mistake of ours")
 
-    sys.modules["callboard.backends.executors.child_io"].Output.finish = broken
+    sys.modules["callboard.backends.executors.worker_process.output"].Output.finish = broken
     current_job()  # else there is no output to be finished
 
 

@@ -8,10 +8,11 @@ import pytest
 from executor_kit import CLOCK, id_of, lasting_hosts, lines, pids
 from kit import eventually
 
-from callboard.backends.executors import child_work, watchdog
-from callboard.backends.executors.children import Children
-from callboard.backends.executors.pool_context import PoolContext
-from callboard.backends.executors.pool_jobs import PoolJobs
+from callboard.backends.executors.pools import process_work as child_work
+from callboard.backends.executors.pools import watchdog
+from callboard.backends.executors.pools.pool_context import PoolContext
+from callboard.backends.executors.pools.pool_jobs import PoolJobs
+from callboard.backends.executors.pools.processes import Children
 from callboard.backends.executors.shared_memory import CELL_MAX_BYTES, RING
 from callboard.backends.executors.wire import BATCH_MAX_BYTES, ToChild
 from callboard.core.codec import FRAME_MAX_BYTES

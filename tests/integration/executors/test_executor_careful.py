@@ -10,7 +10,7 @@ import pytest
 from executor_kit import lasting_hosts, lines, pids
 from kit import eventually
 
-from callboard.backends.executors import pool_jobs
+from callboard.backends.executors.pools import pool_jobs
 from callboard.core.execution.placement import Need
 from callboard.core.execution.runs import EndKind
 

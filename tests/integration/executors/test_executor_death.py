@@ -203,7 +203,7 @@ def test_subprocesses_of_a_job_die_with_its_child(ungraceful, kind, tmp_path, ho
 STARVED = """
 import os, subprocess, sys
 from pathlib import Path
-from callboard.backends.executors import linux
+from callboard.backends.executors.hosts import linux
 
 def ready(program):
     process = subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE)

@@ -15,7 +15,8 @@ import pytest
 from executor_kit import DEADLINE_S, running
 from kit import eventually
 
-from callboard.backends.executors import children, host
+from callboard.backends.executors.hosts import fork_host as host
+from callboard.backends.executors.pools import processes as children
 from callboard.core.execution.runs import EndKind
 
 PROGRAM = Path(__file__).with_name("executor_files_program.py")

@@ -9,11 +9,11 @@ import pytest
 from executor_kit import lasting_hosts, pids
 from kit import eventually
 
-from callboard.backends.executors import child_base
-from callboard.backends.executors.child_base import REPORT_NS, WAKE_RUNS, Account
-from callboard.backends.executors.children import Children
+from callboard.backends.executors.pools.processes import Children
 from callboard.backends.executors.shared_memory import CHECK
 from callboard.backends.executors.wire import FromChild, frame
+from callboard.backends.executors.worker_process import base as child_base
+from callboard.backends.executors.worker_process.base import REPORT_NS, WAKE_RUNS, Account
 from callboard.core.execution.runs import EndKind
 
 hosts = lasting_hosts()

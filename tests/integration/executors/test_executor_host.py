@@ -17,8 +17,8 @@ from executor_kit import APP, CLOCK, DEADLINE_S, alive, lines, pids, running
 from kit import eventually, family
 from pidfds import open_pidfd
 
-from callboard.backends.executors import children
 from callboard.backends.executors.options import ExecutorOptions
+from callboard.backends.executors.pools import processes as children
 from callboard.core.errors import AppImportFailed, UnknownOption
 from callboard.core.execution.runs import EndKind
 from callboard.core.records import AssignedRange

@@ -5,8 +5,8 @@ from __future__ import annotations
 import tracemalloc
 from contextlib import closing
 
-from callboard.backends.executors.host import open_files
-from callboard.backends.executors.link import ChildLink
+from callboard.backends.executors.hosts.fork_host import open_files
+from callboard.backends.executors.pools.link import ChildLink
 from callboard.backends.executors.shared_memory import Barrier
 
 MIB = 1 << 20

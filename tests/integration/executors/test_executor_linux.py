@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from callboard.backends.executors import linux
+from callboard.backends.executors.hosts import linux
 
 # A shell with two children, one of them in a session of its own with a child.
 FAMILY = "sleep 1000 & setsid sh -c 'sleep 1000 & echo $! $$; exec sleep 1000' & echo $!; wait"
@@ -42,7 +42,7 @@ def test_all_that_descends_from_a_process_is_found(family, kernel, monkeypatch):
 # A child with a grandchild that is another user's; the system refuses to kill that, as far as this program can tell.
 OTHERS = """
 import os, signal, subprocess, sys
-from callboard.backends.executors import linux
+from callboard.backends.executors.hosts import linux
 
 linux.adopt_orphans()
 starter = "import subprocess; print(subprocess.Popen(['sleep', '1000'], process_group=0).pid, flush=True); input()"
@@ -74,7 +74,7 @@ def test_process_of_another_user_is_neither_killed_nor_awaited():
 # A daemon of a marked child that has died; its first thread has ended, and another one goes on.
 HEADLESS = """
 import os, subprocess, sys
-from callboard.backends.executors import linux
+from callboard.backends.executors.hosts import linux
 
 daemon = '''
 import ctypes, os, threading, time
@@ -109,7 +109,7 @@ def test_a_process_whose_first_thread_has_ended_lives_and_is_killed():
 # that forked it has a name of its own, which Python 3.14 gives to each.
 DAEMONS = """
 import ctypes, os, sys, threading, time
-from callboard.backends.executors import linux
+from callboard.backends.executors.hosts import linux
 
 def fork_daemon(tell):
     ctypes.CDLL(None).prctl(15, b"slot-0", 0, 0, 0)

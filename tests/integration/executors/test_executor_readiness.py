@@ -6,8 +6,9 @@ import pytest
 from executor_kit import CLOCK, DEADLINE_S, lines, running
 from kit import eventually
 
-from callboard.backends.executors import child_starts, host_base
+from callboard.backends.executors.hosts import host_base
 from callboard.backends.executors.options import ExecutorOptions
+from callboard.backends.executors.pools import process_starts as child_starts
 from callboard.core.errors import AppImportFailed
 from callboard.core.execution.runs import EndKind
 from callboard.runtime.node import host_class

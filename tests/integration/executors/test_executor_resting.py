@@ -14,8 +14,8 @@ import pytest
 from executor_kit import CLOCK, alive, pids, running
 from kit import eventually
 
-from callboard.backends.executors import host
-from callboard.backends.executors.guard import SHELL
+from callboard.backends.executors.hosts import fork_host as host
+from callboard.backends.executors.hosts.guard import SHELL
 from callboard.core.execution.runs import EndKind
 
 

@@ -9,7 +9,7 @@ import pytest
 from executor_kit import CLOCK, DEADLINE_S, ODD_APP, alive, lasting_hosts, lines, pids, running
 from kit import eventually
 
-from callboard.backends.executors.io_loop import IoLoop
+from callboard.backends.executors.hosts.io_loop import IoLoop
 from callboard.backends.executors.shared_memory import RECEIVED
 from callboard.backends.system import SOFT_SIGNAL
 from callboard.core.execution.runs import EndKind

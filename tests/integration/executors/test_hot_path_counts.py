@@ -17,7 +17,7 @@ from kit import eventually
 from servers import shared
 
 import callboard
-from callboard.actors.base import DISPATCHER
+from callboard.actors.framework.base import DISPATCHER
 from callboard.backends.clock import SystemClock
 from callboard.config.settings import NodeSettings
 from callboard.core.config import PoolConfig

@@ -40,6 +40,6 @@ def test_a_log_in_json_needs_no_structlog() -> None:
 
 def test_a_template_loads_nothing_that_few_jobs_need() -> None:
     """Each page of it that a child touches is that child's own from then on."""
-    modules = loaded("import callboard.backends.executors.template")
+    modules = loaded("import callboard.backends.executors.hosts.fork_server")
     assert "mmap" in modules, "else each child loads it for itself"
     assert not modules & {"hashlib", "pathlib", "callboard.core.workflows.progress", "callboard.core.leader.unroutable"}

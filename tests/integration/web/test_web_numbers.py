@@ -10,7 +10,7 @@ from kit import eventually
 from numberskit import MadeUp, read
 from webkit import Board, without_nodes
 
-from callboard.actors.minute_stats import record_waiting
+from callboard.actors.admin.minute_stats import record_waiting
 from callboard.backends.store.encrypted import sealed
 from callboard.cli.status import _show
 from callboard.cli.top_live import Place, screen

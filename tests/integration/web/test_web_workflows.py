@@ -9,7 +9,7 @@ from storesteps import claim, node_of, plan
 from webkit import EVIL, Board, without_nodes
 
 from callboard import Workflow, result
-from callboard.actors import workflows
+from callboard.actors.leader import workflows
 from callboard.core.error_record import encode_error
 from callboard.core.execution.result import encode_result
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind

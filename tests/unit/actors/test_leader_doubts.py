@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from callboard.actors.failure_detector import FailureDetector
+from callboard.actors.leader.failure_detector import FailureDetector
 from callboard.core.messages import MembersSeen
 from callboard.core.records import NodeInfo, SessionId, SessionView, Survey
 

@@ -10,7 +10,7 @@ from fsspec.implementations.memory import MemoryFileSystem
 
 import callboard
 from callboard import testing
-from callboard.actors.pruner import CHECK_S, LargeResults
+from callboard.actors.leader.pruner import CHECK_S, LargeResults
 from callboard.backends import result_files as resultfiles
 from callboard.backends.clock import SystemClock
 from callboard.backends.result_files import result_files

@@ -25,8 +25,8 @@ from old_version import FIRST, SECOND, unpack
 from servers import shared
 from stored_data import STORES, load, text_file
 
-from callboard.actors.admission import AdmissionControl
-from callboard.actors.workflows import settle
+from callboard.actors.leader.admission import AdmissionControl
+from callboard.actors.leader.workflows import settle
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.migration import ledger, redis_jobs, run, sql_parts
 from callboard.backends.store.migration import redis as redis_parts

@@ -11,7 +11,7 @@ from durablekit import as_job, open_lab
 import callboard
 from callboard import current_job
 from callboard.backends.durable import step_memory, step_records
-from callboard.backends.executors.job_runner import Run
+from callboard.backends.executors.runs.job_runner import Run
 from callboard.core.durable.memory import DONE_AT, Begun, begun_of
 from callboard.core.durable.steps import pack_steps
 from callboard.core.execution.run_entries import put_steps, read_memory

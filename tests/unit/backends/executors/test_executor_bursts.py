@@ -7,7 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from callboard.backends.executors import child, child_io
+from callboard.backends.executors.worker_process import main as child
+from callboard.backends.executors.worker_process import output as child_io
 from callboard.core.execution.output_limit import OutputLimit
 
 

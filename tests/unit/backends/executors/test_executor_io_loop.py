@@ -6,7 +6,7 @@ from queue import SimpleQueue
 import pytest
 
 from callboard.backends.clock import SystemClock
-from callboard.backends.executors.io_loop import IoLoop
+from callboard.backends.executors.hosts.io_loop import IoLoop
 
 
 @pytest.mark.parametrize("replaced", [False, True])

@@ -4,7 +4,7 @@ import os
 from types import SimpleNamespace
 
 from callboard.backends.clock import SystemClock
-from callboard.backends.executors.raw_output import RawOutput
+from callboard.backends.executors.worker_process.raw_output import RawOutput
 
 DATA = b"nobody's long line\0a7 1 2 1 mine\none\n\0a8 1 3 1 x\ntwo\0a7 \nnobody's\n"
 

@@ -8,8 +8,13 @@ from types import SimpleNamespace
 import pytest
 from kit import eventually
 
-from callboard.backends.executors import thread_loop as module
-from callboard.backends.executors.thread_loop import QUICK_JOBS_MIN, QUICK_NS, ThreadWakeup, no_subscription
+from callboard.backends.executors.worker_process import thread_loop as module
+from callboard.backends.executors.worker_process.thread_loop import (
+    QUICK_JOBS_MIN,
+    QUICK_NS,
+    ThreadWakeup,
+    no_subscription,
+)
 
 
 @pytest.fixture

@@ -1,0 +1,1 @@
+"""What every node does for operators: commands, their audit log, broadcasts, status and statistics."""

@@ -1,0 +1,367 @@
+"""Execution of client commands on the store."""
+
+from __future__ import annotations
+
+import threading
+from concurrent.futures import Future
+from typing import TYPE_CHECKING
+
+from callboard.actors.framework.base import CLUSTER, DISPATCHER, WORKER, Parts
+from callboard.actors.framework.io_thread import IoThread
+from callboard.core.body import may_have_tags
+from callboard.core.checks import name_of
+from callboard.core.cluster.command_check import check_command
+from callboard.core.errors import InvalidArgument, NotFound, QueueError, Unavailable
+from callboard.core.leader.due import DUE_TOPIC, due_soon
+from callboard.core.messages import (
+    ADMIN_COMMANDS,
+    LONG_COMMANDS,
+    AdoptCluster,
+    AskStatus,
+    CancelJob,
+    Done,
+    DrainNode,
+    ForgetFailed,
+    Message,
+    NodeStatus,
+    PauseSchedule,
+    PruneFinished,
+    PurgeQueue,
+    PurgeTenant,
+    Pushed,
+    PushJobs,
+    Refused,
+    RemoveSchedule,
+    RetryAllFailed,
+    RetryFailed,
+    RetryJobs,
+    RunSchedule,
+    Scale,
+    SendNudge,
+    SetHours,
+    SetKeyLimit,
+    SetLimits,
+    SetPaused,
+    SetRetention,
+    StopKey,
+)
+from callboard.core.messages.commands import RECONCILED
+from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
+from callboard.core.scheduling import debounce, opening_hours
+from callboard.core.scheduling.replacements import successors_of
+from callboard.core.scheduling.schedule import pushed_jobs
+from callboard.core.storage.stored_retention import set_rule
+from callboard.core.storage.unused_queues import drop_if_unused
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from callboard.core.execution.recalls import Sleep
+    from callboard.core.ports import JobStore
+    from callboard.core.ports.operators import ProgressCallback
+    from callboard.core.records import NewJob, PushReceipt, ScheduleRow, SessionId
+
+SCRAPED_S = 300.0
+"""Time without a metrics scrape after which a node counts as unmonitored."""
+RUNNING_MAX = 1_000
+"""Maximum running jobs in one NodeStatus."""
+_CANCEL_TEXT = {
+    CancelResult.CANCELLED: "cancelled: it will not run from now on",
+    CancelResult.REQUESTED: "it runs: its node has been told to stop it",
+    CancelResult.TOO_LATE: "too late: it had ended",
+}
+
+
+def execute(store: JobStore, message: Message, on_progress: ProgressCallback | None = None,
+            sleep: Sleep | None = None) -> Message:
+    """Execute a command, in any process. Admin commands are stored, so nodes that join later find them.
+
+    Args:
+        store: The job store.
+        message: The command.
+        on_progress: Receives the progress of a bulk command; see `ProgressCallback`.
+        sleep: Waits while nodes release the jobs that a purge or stop recalls. With None, they are not awaited.
+
+    Raises:
+        QueueError: The command is out of range, or the store rejects it or is unavailable.
+    """
+    check_command(message)
+    match message:
+        case PushJobs(jobs):
+            return Pushed(push_jobs(store, jobs).ids)
+        case Scale(queue, slots, node):
+            if slots is None:
+                store.lift_desired(queue, node or "*")
+            else:
+                store.set_desired(Desired(queue, node or "*", slots))
+            return Done(slots or 0)
+        case SetPaused(queue, paused):
+            store.set_paused(queue, paused=paused)
+            return Done()
+        case StopKey():
+            return _stop_key(store, message, sleep)
+        case CancelJob(job_id):
+            result = _cancel(store, job_id)
+            return Done(int(result), _CANCEL_TEXT[result])
+        case _:
+            done = (_run_bulk(store, message, on_progress, sleep) if isinstance(message, LONG_COMMANDS)
+                    else _set(store, message))
+            _announce_refused(store, message)
+            return done
+
+
+def obey(store: JobStore, command: Message, by: str, lost: Callable[[QueueError], None],
+         on_progress: ProgressCallback | None = None, *, sleep: Sleep | None = None) -> Message:
+    """Execute an admin command like `execute`, and record it in the audit log with its author and the old setting.
+
+    An error in recording it goes to `lost` and is not raised, because the command has taken effect.
+    """
+    from callboard.actors.admin.audit import in_force, record_command  # noqa: PLC0415 - producers don't need it
+
+    check_command(command)
+    try:
+        before = in_force(store, command)
+    except Unavailable:
+        raise
+    except QueueError:  # the command may be meant to replace the unreadable value
+        before = None
+    answer = execute(store, command, on_progress, sleep)
+    if isinstance(answer, Done):
+        try:
+            record_command(store, command, before, by, answer)
+        except QueueError as error:
+            lost(error)
+    return answer
+
+
+def push_jobs(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
+    """Write validated jobs, and notify the leader of those that are due soon."""
+    receipt = _push(store, jobs)
+    if due_soon(job.delay_s for job in jobs):
+        store.notify(DUE_TOPIC)
+    return receipt
+
+
+def _push(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
+    if not any(job.replaces or may_have_tags(job.body) for job in jobs):
+        return store.push(jobs)
+    from callboard.core.scheduling import replace  # noqa: PLC0415 - only such jobs need it
+
+    return replace.push(store, jobs)
+
+
+def _announce_refused(store: JobStore, command: Message) -> None:
+    """Have the leader check the refused jobs that a command has retried or forgotten."""
+    job_ids: Sequence[str] | None = None
+    if isinstance(command, RetryFailed):
+        job_ids = [command.job_id]
+    elif isinstance(command, RetryJobs | ForgetFailed):
+        job_ids = command.job_ids
+    elif not isinstance(command, RetryAllFailed):
+        return
+    from callboard.core.durable.refusals import no_longer_failed  # noqa: PLC0415 - producers don't need it
+    from callboard.core.durable.sagas import check_now  # noqa: PLC0415 - as above
+
+    check_now(store, no_longer_failed(store, job_ids))
+
+
+def _cancel(store: JobStore, job_id: str) -> CancelResult:
+    from callboard.core.durable.refusals import release  # noqa: PLC0415 - producers don't need it
+    from callboard.core.durable.sagas import check_now  # noqa: PLC0415 - producers don't need it
+
+    try:
+        result = store.cancel(job_id)
+    except NotFound:
+        result = None
+    if result is not None and release(store, job_id):
+        return CancelResult.CANCELLED
+    check_now(store, [job_id])
+    return debounce.cancel(store, job_id) if result is None else result
+
+
+def _retry_these(store: JobStore, command: RetryJobs) -> Done:
+    from callboard.core.durable.sagas import undone_by  # noqa: PLC0415 - as above
+
+    undone = undone_by(store, command.job_ids)
+    replaced = successors_of(store, command.job_ids)
+    tokens = zip(command.job_ids, command.tokens or [None] * len(command.job_ids), strict=True)
+    done = store.retry_these({job_id: token for job_id, token in tokens
+                              if job_id not in undone and job_id not in replaced})
+    why = {"run again since, or another job holds their unique key": done.kept,
+           "their compensations have begun": len(undone), "newer jobs have replaced them": len(replaced)}
+    return Done(done.jobs, ", or ".join(text for text, jobs in why.items() if jobs))
+
+
+def _stop_key(store: JobStore, command: StopKey, sleep: Sleep | None) -> Done:
+    from callboard.core.execution.recalls import recall_stopped  # noqa: PLC0415 - producers don't need it
+    from callboard.core.limits.stored_stops import order_stop  # noqa: PLC0415 - as above
+
+    done = order_stop(store, command)
+    if not command.stopped:
+        return done
+    warning = recall_stopped(store, command.key, sleep).warning
+    return Done(done.count, ". ".join(filter(None, (done.text, warning))))
+
+
+def _purge(store: JobStore, command: PurgeQueue | PurgeTenant, on_progress: ProgressCallback | None,
+           sleep: Sleep | None) -> Done:
+    from callboard.core.durable.sagas import announce_purge, has_waiting_compensations  # noqa: PLC0415 - as above
+    from callboard.core.execution.recalls import purge  # noqa: PLC0415 - as above
+
+    tenant = command.tenant if isinstance(command, PurgeTenant) else None
+    done = purge(store, command.queue, tenant, on_progress, sleep)
+    warnings = [done.warning]
+    if tenant is None and not done.purged:
+        drop_if_unused(store, command.queue)
+    if announce_purge(store) and has_waiting_compensations(store, command.queue, tenant):
+        warnings.append("compensations stay in the queue, and will run: `callboard cancel ID` drops one")
+    return Done(done.purged, ". ".join(filter(None, warnings)))
+
+
+def _run_bulk(store: JobStore, message: Message, on_progress: ProgressCallback | None, sleep: Sleep | None) -> Done:
+    """Execute a bulk command, which may affect any number of jobs."""
+    match message:
+        case PurgeQueue() | PurgeTenant():
+            return _purge(store, message, on_progress, sleep)
+        case ForgetFailed(job_ids, queue, until_ms):
+            return Done(store.forget_failed(job_ids, queue, until_ms=until_ms, told=on_progress))
+        case PruneFinished(until_ms):
+            return Done(store.prune_finished(until_ms=until_ms, told=on_progress))
+        case RetryJobs():
+            return _retry_these(store, message)
+        case RetryAllFailed(queue, until_ms):
+            from callboard.core.scheduling.replace import retry_all_failed  # noqa: PLC0415 - producers don't need it
+
+            done = retry_all_failed(store, queue, until_ms, on_progress)
+            kept = f"{done.kept:,} remain failed: another job holds their unique key"
+            return Done(done.jobs, kept if done.kept else "")
+        case _:
+            raise InvalidArgument(f"{type(message).__name__} is not a bulk admin command")
+
+
+def _set(store: JobStore, message: Message) -> Done:
+    """Execute a command that changes a setting or a single item."""
+    match message:
+        case DrainNode(node, draining):
+            store.set_draining(node, draining=draining)
+        case SetLimits(queue, max_depth, aging_s):
+            store.set_limits(queue, QueueLimits(max_depth, aging_s))
+        case SetKeyLimit(key, running, rate, per_s):
+            store.set_key(key, None if running is rate is None else KeyLimit(running, rate, per_s))
+        case SetHours(queue, windows, zone):
+            opening_hours.set_hours(store, queue, None if windows is None else opening_hours.parse(windows, zone))
+        case SetRetention(queue, key):
+            set_rule(store, queue, key, message.rule)
+        case RetryFailed(job_id, token):
+            from callboard.core.leader.retry_now import retry  # noqa: PLC0415 - producers don't need it
+
+            retry(store, job_id, token)
+            return Done(1)
+        case AdoptCluster(cluster_id, backend):
+            store.adopt(cluster_id, backend)
+        case _:
+            return _execute_on_entry(store, message)
+    return Done()
+
+
+def _execute_on_entry(store: JobStore, message: Message) -> Done:
+    """Execute a command on a cron entry."""
+    match message:
+        case RemoveSchedule(name):
+            return Done(int(store.remove_schedule(name)))
+        case RunSchedule(name, job_id):
+            return _run_entry(store, name, name_of(job_id, "id"))
+        case PauseSchedule(name, paused):
+            store.set_schedule_paused(_entry(store, name).name, paused=paused)
+            return Done(1)
+        case _:
+            raise InvalidArgument(f"{type(message).__name__} is not a command")
+
+
+def _run_entry(store: JobStore, name: str, job_id: str) -> Done:
+    stored_id = push_jobs(store, pushed_jobs(_entry(store, name), job_id)).ids[0]
+    if stored_id == job_id:
+        return Done(1)
+    return Done(0, f"nothing was pushed: job {stored_id} holds the unique key of the cron entry {name!r}", stored_id)
+
+
+def _entry(store: JobStore, name: str) -> ScheduleRow:
+    for row in store.schedules([name]):
+        if not row.unreadable:
+            return row
+    raise NotFound(f"there is no cron entry {name!r} that can be read; `callboard schedule list` has all")
+
+
+class Commands:
+    """A node's command handler."""
+
+    def __init__(self, parts: Parts) -> None:
+        """Store the node's components."""
+        self._parts = parts
+        self._aside: IoThread | None = None
+        self._closed = threading.Event()
+
+    def carry_out(
+        self, message: Message, *, leading: bool, session: SessionId | None
+    ) -> Message | Future[Message]:
+        """Execute a command and return its reply. A QueueError becomes `Refused`.
+
+        Bulk commands run one at a time on another thread, so that the Dispatcher keeps leading.
+        """
+        if isinstance(message, AskStatus):
+            return self._status(leading=leading, session=session)
+        if not isinstance(message, LONG_COMMANDS):
+            return self._answer(message)
+        if self._aside is None:
+            self._aside = IoThread("orders", lambda _error: None)
+        answer: Future[Message] = Future()
+
+        def call() -> None:
+            try:
+                answer.set_result(self._answer(message, self._closed.wait))
+            except Exception as error:  # noqa: BLE001 - passed on to the requester
+                answer.set_exception(error)
+
+        self._aside.run(call)
+        return answer
+
+    def close(self) -> None:
+        """Stop the bulk command thread once its work is done."""
+        self._closed.set()
+        if self._aside is not None:
+            self._aside.close()
+
+    def _answer(self, message: Message, sleep: Sleep | None = None) -> Message:
+        store, by = self._parts.store, f"a client of {self._parts.info.node}"  # a message names no sender
+        try:
+            answer = (obey(store, message, by, self._lost, sleep=sleep) if isinstance(message, ADMIN_COMMANDS)
+                      else execute(store, message))
+        except QueueError as error:
+            return Refused(type(error).__name__, error.message)
+        if isinstance(message, RECONCILED):
+            self._parts.directory.tell(CLUSTER, SendNudge())
+        return answer
+
+    def _lost(self, error: QueueError) -> None:
+        self._parts.emit(DISPATCHER, "node.change_lost", change="order", error=str(error))
+
+    def _status(self, *, leading: bool, session: SessionId | None) -> NodeStatus:
+        parts = self._parts
+        now_s = parts.clock.boot_s()
+        running = [(*job[:4], max(0.0, now_s - job[4])) for name in sorted(parts.pools)
+                   for job in parts.pools[name].running()]
+        return NodeStatus(
+            node=parts.info.node,
+            boot_id=parts.info.boot_id,
+            pid=parts.info.pid,
+            leading=leading,
+            epoch=parts.epoch[0] if leading else 0,
+            session=session or 0,
+            actors=dict(parts.restarts),
+            pools=tuple(parts.pools[name].report for name in parts.directory.names(WORKER) if name in parts.pools),
+            running=tuple(running[:RUNNING_MAX]),
+            version=parts.info.version,
+            scraped=now_s - parts.scraped_s[0] < SCRAPED_S,
+            unready={pool.report.name: found for pool in list(parts.pools.values())
+                     if pool.report.slots and (found := pool.readiness()).is_notable},
+        )

@@ -1,0 +1,448 @@
+"""The leader's store I/O for admission control. `core/limits/admission.py` makes the decisions."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from itertools import chain, islice, takewhile
+from typing import TYPE_CHECKING, Final
+
+from callboard.actors.leader.kept_turns import KeptTurns
+from callboard.actors.leader.key_loader import KeyLoader
+from callboard.actors.leader.waiter_counts import WaiterCounter
+from callboard.core.kv.values import Waiters
+from callboard.core.leader.round_writes import RoundWrite
+from callboard.core.lifecycle import LIVE
+from callboard.core.limits.admission import Admission
+from callboard.core.limits.permits import FREE
+from callboard.core.limits.serial import KEPT
+from callboard.core.limits.stored_admission import (
+    STARTED,
+    admission_changes,
+    admission_receipt,
+    begun_among,
+    heads_in,
+    heads_of,
+    holders_now,
+)
+from callboard.core.limits.stored_stops import tidy_stops
+from callboard.core.limits.wait_lists import about_of, serial_of_list, unpack_joined
+from callboard.core.records import ADMITTED, GONE, AdmissionStep, JobState, LimitedRow
+from callboard.core.scheduling.opening_hours import closed_of, openings
+from callboard.core.storage.change_feed import LIMITED
+from callboard.core.storage.job_states import IDS_MAX, in_parts, states_of
+from callboard.core.storage.wait_lists import ADMIT_LATER
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+
+    from callboard.actors.leader.round_writer import RoundWriter
+    from callboard.core.kv.values import KvEntry, WriteResult
+    from callboard.core.ports import JobStore
+    from callboard.core.records import Epoch, JobChange, Plan, Survey
+
+CHECK_S: Final = 60.0
+"""Interval between sweeps for key holders that have ended or vanished.
+
+Pruning does not appear in the change feed, and a migrated store may hold ends that never did.
+"""
+SLOTS_S: Final = 5.0
+"""Cache lifetime of the nodes' slot counts. It is one second while jobs wait for an inactive queue."""
+DELAYED_MAX: Final = 50
+"""Maximum delayed key holders read per sweep. Each takes a request."""
+READ_MAX: Final = 2_000
+"""Approximate maximum of jobs read from wait lists per request."""
+HEAD_JOBS: Final = 2
+HEAD_LISTS_MAX: Final = 4
+"""The first jobs of so few wait lists are read with the change feed, in case its items free their keys."""
+GATHER_S: Final = 0.001
+GATHER_MAX_S: Final = 0.02
+"""Cap on the time that changes accumulate, `GATHER_S` per remaining job, while only serial batches are running."""
+
+
+class AdmissionControl:
+    """The driver of admission rounds. Used only by the leader's own thread."""
+
+    def __init__(self, store: JobStore, *, prefetches: bool = True) -> None:
+        """Start with no state. `prefetches` is passed to `Admission`."""
+        self._store = store
+        self._prefetches = prefetches
+        self._admission: Admission | None = None
+        self._unanswered: RoundWrite | None = None
+        self._doubtful: set[str] = set()
+        """Jobs that hold keys but appear not to be running."""
+        self._delayed: dict[str, int] = {}
+        """The due times of the key holders that were delayed at the last sweep."""
+        self._keys = KeyLoader(store)
+        self.gather_s = 0.0
+        """Seconds for which the next round may wait, whatever changes arrive."""
+        self._slots: dict[str, int] = {}
+        self._slots_ms = self._checked_ms = -math.inf
+        self.next_s: float | None = None
+        """Seconds until a round is due even without changes, or None."""
+        self._is_used = False
+        self._counter = WaiterCounter(store)
+        self.kept_turns = KeptTurns(store, self._keys)
+
+    def begin(self) -> None:
+        """Discard all state for a new term. The store rejects operations still in flight."""
+        self._admission = self._unanswered = None
+        self._checked_ms = -math.inf
+        self._counter = WaiterCounter(self._store)
+        self._keys = KeyLoader(self._store)
+        self.kept_turns = KeptTurns(self._store, self._keys)
+
+    @property
+    def rests(self) -> bool:
+        """True if there are no jobs with keys or tenants."""
+        return self._admission is not None and self._admission.empty
+
+    def is_due(self, now_ms: int) -> bool:
+        """Return whether a round is due even without changes."""
+        admission = self._admission
+        return (admission is None or not admission.empty or admission.capacity.stops.any_over(now_ms)
+                or self._counter.is_due(now_ms) or self._keys.is_due(admission, now_ms))
+
+    def heads_wanted(self) -> list[Waiters]:
+        """Return the wait lists to read with the change feed. A cluster without keys or tenants reads none."""
+        if self._admission is None or not self._is_used:
+            return []
+        lists = self._admission.waiting.lengths
+        return [Waiters(line, HEAD_JOBS) for line in ("", *(lists if len(lists) <= HEAD_LISTS_MAX else ()))
+                if line != ADMIT_LATER]
+
+    def can_wait(self, feed: Iterable[JobChange], now_ms: int, until_ms: int) -> bool:
+        """Return whether no job would be admitted until then, whether or not these changes are processed."""
+        admission = self._admission
+        return (admission is not None and not admission.serial.has_more
+                and all(admission.frees_nothing(one.job_id.removeprefix(LIMITED)) for one in feed)
+                and not admission.has_room(now_ms) and (admission.next_ms(now_ms) or until_ms) >= until_ms)
+
+    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
+        """See `Admission.plan`."""
+        return decide(survey) if self._admission is None else self._admission.plan(survey, decide)
+
+    def advance(self, writer: RoundWriter, feed: Sequence[JobChange], *, more: bool = False,
+                read_ms: int | None = None, heads: Iterable[Sequence[KvEntry]] = ()) -> bool:
+        """Process the changes read at store time `read_ms`, and commit the round. Store errors propagate.
+
+        `more` means that further changes wait. `heads` answers `heads_wanted`.
+
+        Returns:
+            Whether another round should follow at once.
+        """
+        if self._unanswered is not None:
+            self._answered(writer, self._unanswered)
+            return True
+        rows, now_ms = self._rows_of(feed, read_ms)
+        self._counter.drop_erased(feed)
+        ordered = [one for one in feed if one.job_id == LIMITED and one.state is JobState.RUNNING]
+        self._is_used |= bool(feed)
+        admission = self._known(writer.epoch, now_ms, reload=bool(ordered))
+        if unread := [job_id for job_id in admission.prefetch.ids if job_id not in rows]:
+            rows |= self._rows(unread)[0]
+        admission.prefetch.taken_over(rows.values())
+        # Include throttling reports, which count only while the job holds its keys.
+        waiting = [one for one in feed if one.state in {JobState.DELAYED, JobState.RUNNING} and one.job_id != LIMITED]
+        steps = _steps_for_changes(admission, rows, waiting, now_ms)
+        stopped = admission.stopped(now_ms) if ordered else set[str]()
+        steps += self._stop(admission, _throttled(admission, rows, waiting) | stopped, steps, now_ms)
+        steps += [] if steps or more else self._still_delayed(admission, now_ms)
+        if steps:  # apply these alone first: a job that restarts just now keeps its keys
+            self._carry_out(admission, writer, [*waiting, *ordered] if stopped else waiting, steps)
+            return True
+        self._keys.load_tickets_of(
+            admission, (one.job_id.removeprefix(LIMITED) for one in feed if _ended_waiting(one, rows)))
+        steps = _steps_for_changes(admission, rows, self._current(feed, rows), now_ms)
+        steps += [] if more else self._sweep(admission, steps, now_ms)
+        steps = self.kept_turns.advance(admission, steps, feed, now_ms)
+        steps += admission.prefetch.promote(rows, now_ms)
+        wait_lists = len(admission.waiting.lengths)
+        steps += self._admit(admission, steps, now_ms, {} if ordered else heads_in(heads))
+        steps += self._put_back(admission, steps, now_ms)
+        steps += self._requeue(admission, steps, now_ms)
+        self.gather_s = 0.0 if more else _gather_s(admission, steps)
+        self._carry_out(admission, writer, feed, steps)
+        if self._admission is not None and not more:
+            self._clean_up(admission, writer.epoch, now_ms)
+        next_ms = admission.next_ms(now_ms)
+        self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
+        emptied = len(admission.waiting.lengths) < wait_lists  # an empty list may have used up the turns of others
+        if (self._admission is None or self._doubtful or self._delayed or self._keys.unchecked
+                or admission.serial.has_more or self._keys.is_due(admission, now_ms)):
+            return True
+        enlisted = any(step.line not in {ADMITTED, GONE} for step in steps)
+        return enlisted or ((bool(steps) or emptied) and admission.has_room(now_ms))
+
+    def _clean_up(self, admission: Admission, epoch: Epoch, now_ms: int) -> None:
+        """After a stored round, drop emptied wait lists that no round reads, such as a paused queue's, and old keys."""
+        for part in _requests((wait_list, 1) for wait_list in admission.waiting.maybe_empty()):
+            for (wait_list, _), rows in zip(part, heads_of(self._store, part), strict=True):
+                admission.waiting.seen(wait_list, 1, len(rows))
+        self._counter.store_counts(admission, epoch, now_ms)
+        self._keys.prune_windows(admission, now_ms)
+
+    def _rows_of(self, feed: Sequence[JobChange], read_ms: int | None) -> tuple[dict[str, LimitedRow], int]:
+        """Return the rows of changed admitted jobs and of all prefetched jobs, and the time. Most ends need no read."""
+        admission, known, ids = self._admission, dict[str, LimitedRow](), list[str]()
+        for one in feed:
+            if (admission is not None and one.state not in LIVE
+                    and (row := admission.plain.get(one.job_id.removeprefix(LIMITED)))):
+                known[row.id] = row
+            elif one.job_id != LIMITED:
+                ids.append(one.job_id)
+        # Read after the changes: a node reports a handover before the end that freed the key.
+        ids += () if admission is None else admission.prefetch.ids
+        rows, now_ms = self._rows(ids) if ids or read_ms is None else ({}, read_ms)
+        return known | rows, now_ms
+
+    def _current(self, feed: Sequence[JobChange], rows: Mapping[str, LimitedRow]) -> Sequence[JobChange]:
+        """Filter out the changes of purged jobs whose ids now belong to admitted jobs."""
+        purged = [job_id for one in feed
+                  if one.state is JobState.FORGOTTEN and (job_id := one.job_id.removeprefix(LIMITED)) in rows]
+        reused = {LIMITED + job_id for job_id, state in states_of(self._store, purged).items()
+                  if state in LIVE and state is not JobState.WAITING}
+        return [one for one in feed if one.state is not JobState.FORGOTTEN or one.job_id not in reused]
+
+    def _requeue(self, admission: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
+        """Release the keys of ready jobs in inactive queues."""
+        idle = sorted(set(admission.idle()) - {step.row.id for step in decided})[:IDS_MAX]
+        return [admission.requeue(row, now_ms) for row, state in self._holders(idle) if state is JobState.READY]
+
+    def _known(self, epoch: Epoch, now_ms: int, *, reload: bool) -> Admission:
+        """Take the state, which `_carry_out` restores on success. `reload` reloads it after an admin command."""
+        admission, self._admission = self._admission, None  # after a failed round, the state is unknown
+        read = admission is None or reload
+        if admission is None or reload:
+            view = self._store.read_admission(epoch)
+            admission = Admission(view, prefetches=self._prefetches)
+            self._keys.begin(admission, epoch, view.admitted, now_ms)
+            self._counter.goes_by(admission)
+        admission.evict()
+        if admission.capacity.stops.all and (read or admission.capacity.stops.any_over(now_ms)):
+            tidy_stops(self._store)  # its changes arrive through the change feed
+        self._counter.turn(admission, epoch, now_ms)
+        return admission
+
+    def _carry_out(self, admission: Admission, writer: RoundWriter, feed: Sequence[JobChange],
+                   steps: Sequence[AdmissionStep]) -> None:
+        """Store the steps, and assign the admitted jobs with them. A conflict forces a reload of the state."""
+        spent = admission.capacity.spent()
+        if feed or steps or spent:
+            self._keys.wrote_windows(len(spent))
+            admitted = [step for step in steps if step.line == ADMITTED != step.row.line]
+            write = RoundWrite(
+                admission_changes(admission.version, [one.n for one in feed], steps, spent),
+                Counter(about_of(step.row.about).queue for step in admitted), route=admission.plan,
+                needs_survey=len(admitted) > (0 if admission.serial.waiting or admission.prefetch.keys else 1),
+                permits=tuple((step.row.id, step.row.about) for step in admitted if step.place == FREE))
+            receipt = admission_receipt(steps, self._answered(writer, write))
+            self._counter.count(steps, receipt.moved)
+            if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
+                return
+            admission.version = receipt.version
+        self._admission = admission
+
+    def _answered(self, writer: RoundWriter, write: RoundWrite) -> WriteResult:
+        """Store a write, and keep it to be resent, with a new plan, until the store answers.
+
+        An unanswered write may still take effect, so a different one could admit jobs on top of it.
+        """
+        self._unanswered = write
+        written = writer.commit(write)
+        self._unanswered = None
+        return written
+
+    def _admit(self, admission: Admission, decided: Sequence[AdmissionStep], now_ms: int,
+               known: Mapping[str, tuple[LimitedRow, ...]]) -> list[AdmissionStep]:
+        """Decide on the heads of the wait lists with capacity. This round's steps are not stored yet."""
+        steps: list[AdmissionStep] = []
+        moved = {step.row.id for step in decided}
+        joined = _lowest_positions({}, decided)
+        for part in _requests(admission.wants(now_ms, self._slots_of(now_ms, at_once=admission.resting))):
+            is_known = all(line in known and (jobs <= HEAD_JOBS or len(known[line]) < HEAD_JOBS) for line, jobs in part)
+            heads = [known[line][:jobs] for line, jobs in part] if is_known else heads_of(self._store, part)
+            self._keys.load_rows(admission, (row for row in chain(*heads)
+                                             if row.line != ADMIT_LATER or row.place <= now_ms), now_ms)
+            for (wait_list, jobs), rows in zip(part, heads, strict=True):
+                if wait_list not in joined:  # otherwise this round adds jobs that the read missed
+                    admission.waiting.seen(wait_list, jobs, len(rows))
+                if (key := serial_of_list(wait_list)) is not None:
+                    new = admission.give_turn(key, _settled(rows, moved, joined.get(wait_list)), now_ms)
+                    if rows and (rows[0].id in moved or wait_list in joined):
+                        admission.serial.reopen(key)
+                elif wait_list == ADMIT_LATER:  # skip none: the first job that is not due sets the next check
+                    begun = begun_among(self._store, [row.id for row in rows if row.place <= now_ms])
+                    new = admission.admit(_settled(rows, moved, joined.get(wait_list)), now_ms, begun)
+                else:
+                    new = admission.admit([row for row in rows if row.id not in moved], now_ms)
+                moved.update(step.row.id for step in new)
+                _lowest_positions(joined, new)
+                steps += new
+        return steps
+
+    def _put_back(self, admission: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
+        """Take back tenants' ready jobs that were admitted while their queue was faster."""
+        steps: list[AdmissionStep] = []
+        for jobs, job_ids in admission.excess(now_ms):
+            held = self._holders(set(job_ids) - {step.row.id for step in decided})
+            ready = {row.id: row for row, state in held if state is JobState.READY}
+            steps += map(admission.put_back, [ready[job_id] for job_id in job_ids if job_id in ready][:jobs])
+        return steps
+
+    def _stop(self, admission: Admission, job_ids: set[str], decided: Sequence[AdmissionStep],
+              now_ms: int) -> list[AdmissionStep]:
+        """Stop the holders of blocked keys. Ready jobs stay ready meanwhile, because only this thread assigns."""
+        return [admission.stop(row, now_ms, ready=state is JobState.READY)
+                for row, state in self._holders(job_ids - {step.row.id for step in decided})]
+
+    def _holders(self, job_ids: Iterable[str]) -> Iterator[tuple[LimitedRow, JobState]]:
+        """Yield the key holders among these jobs, each with its state."""
+        for part in in_parts(sorted(job_ids)):
+            states = self._store.job_states(part)
+            yield from ((row, states.get(row.id, JobState.FORGOTTEN)) for row in self._store.holders(part))
+
+    def _rows(self, ids: Iterable[str]) -> tuple[dict[str, LimitedRow], int]:
+        """Return the key holders among these change feed ids, and the store's time."""
+        names = list(dict.fromkeys(job_id.removeprefix(LIMITED) for job_id in ids if job_id != LIMITED))
+        if not names:
+            return {}, self._store.store_now_ms()
+        parts = [holders_now(self._store, part) for part in in_parts(names)]
+        return {row.id: row for rows, _ in parts for row in rows}, parts[-1][1]
+
+    def _sweep(self, admission: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
+        """Sweep periodically for key holders that have stopped running or vanished unreported.
+
+        The report may only be late, so each suspect is checked again after all pending changes are processed.
+        """
+        moved = {step.row.id for step in decided}
+        steps = [step for row in _not_running(self._holders(self._doubtful - moved))
+                 if (step := admission.on_change(row, JobState.FORGOTTEN, 0, now_ms))]
+        self._doubtful = set()
+        if now_ms - self._checked_ms >= CHECK_S * 1000:
+            self._checked_ms = now_ms
+            holders = list(self._holders(admission.inside))
+            self._doubtful = {row.id for row in _not_running(holders)}
+            self._delayed = {row.id: due_ms for row, due_ms in self._due_times(holders)}
+            self._check_claims(admission)
+            self._keys.scan_tickets(admission)
+        return steps + self._check_tickets(admission)
+
+    def _check_tickets(self, admission: Admission) -> list[AdmissionStep]:
+        """Pass on the turns of jobs that ended unreported. There may be many, so a round checks only some."""
+        ids = [job_id for job_id in dict.fromkeys(self._keys.unchecked[-IDS_MAX:]) if job_id not in admission.inside]
+        states = states_of(self._store, ids)
+        del self._keys.unchecked[-IDS_MAX:]
+        kept = {job_id + KEPT for job_id in self.kept_turns.keeping(
+            job_id.removesuffix(KEPT) for job_id in ids if job_id.endswith(KEPT))}
+        ended = [job_id for job_id in ids if states.get(job_id) not in LIVE and job_id not in kept]
+        self._keys.load_tickets_of(admission, ended)
+        return [step for job_id in ended if (step := admission.pass_turn(job_id))]
+
+    def _check_claims(self, admission: Admission) -> None:
+        """Drop the reservations of jobs that are no longer waiting."""
+        ids = admission.claimants
+        states = states_of(self._store, ids)
+        for job_id in ids:
+            if states.get(job_id) is not JobState.WAITING:
+                admission.ended_waiting(job_id)
+
+    def _still_delayed(self, admission: Admission, now_ms: int) -> list[AdmissionStep]:
+        """Release the keys of jobs still in the same delay as at the last sweep: its report may be lost."""
+        before, self._delayed = self._delayed, {}
+        return [step for row, due_ms in self._due_times(self._holders(before))
+                if due_ms == before[row.id] and (step := admission.on_change(row, JobState.DELAYED, due_ms, now_ms))]
+
+    def _due_times(self, holders: Iterable[tuple[LimitedRow, JobState]]) -> Iterator[tuple[LimitedRow, int]]:
+        """Yield the delayed holders with their due times. Unroutable jobs have none, and keep their keys."""
+        for row in islice((row for row, state in holders if state is JobState.DELAYED), DELAYED_MAX):
+            job = self._store.job(row.id)
+            if job is not None and job.state is JobState.DELAYED and job.due_ms:
+                yield row, job.due_ms
+
+    def _slots_of(self, now_ms: int, *, at_once: bool) -> Mapping[str, int]:
+        """Return the cluster's slots by queue; 0 for a paused or closed queue."""
+        if now_ms - self._slots_ms >= (1.0 if at_once else SLOTS_S) * 1000:
+            self._slots_ms = now_ms
+            slots: Counter[str] = Counter()
+            for view in self._store.sessions():
+                for pool in view.pools:
+                    for share in pool.report.queues:
+                        slots[share.queue] += pool.report.slots
+            paused = [count.queue for count in self._store.counts() if count.paused] if slots else []
+            self._slots = dict(slots) | dict.fromkeys((*paused, *closed_of(openings(self._store))), 0)
+        return self._slots
+
+
+def _not_running(holders: Iterable[tuple[LimitedRow, JobState]]) -> Iterator[LimitedRow]:
+    """Return the admitted jobs that have ended, or await admission again."""
+    return (row for row, state in holders if state is JobState.WAITING or state not in LIVE)
+
+
+def _lowest_positions(positions: dict[str, int], steps: Iterable[AdmissionStep]) -> dict[str, int]:
+    """Add to `positions` the lowest position at which these steps join each wait list, and return it."""
+    for step in steps:
+        positions[step.line] = min(step.place, positions.get(step.line, step.place))
+    return positions
+
+
+def _settled(rows: Iterable[LimitedRow], moved: Container[str], joins_at: int | None) -> list[LimitedRow]:
+    """Return a wait list's first jobs, up to where this round changes it."""
+    return list(takewhile(lambda row: row.id not in moved and (joins_at is None or row.place < joins_at), rows))
+
+
+def _gather_s(admission: Admission, steps: Iterable[AdmissionStep]) -> float:
+    """Return how long changes may accumulate. A round per job of a batch would cost more than the jobs do."""
+    left = (admission.serial.left_in_batch(step.ticket.key) - 1 if step.ticket else 0 for step in steps)
+    return max(0.0, min(GATHER_S * min(left, default=0), GATHER_MAX_S))
+
+
+def _requests(wanted: Iterable[tuple[str, int]]) -> Iterator[list[tuple[str, int]]]:
+    """Split wait list reads into requests of about `READ_MAX` jobs."""
+    part: list[tuple[str, int]] = []
+    total = 0
+    for wait_list, jobs in wanted:
+        part.append((wait_list, jobs))
+        total += jobs
+        if total >= READ_MAX:
+            yield part
+            part, total = [], 0
+    if part:
+        yield part
+
+
+def _ended_waiting(one: JobChange, holders: Mapping[str, LimitedRow]) -> bool:
+    return one.state not in LIVE and one.job_id.removeprefix(LIMITED) not in holders
+
+
+def _throttled(admission: Admission, rows: Mapping[str, LimitedRow], feed: Sequence[JobChange]) -> set[str]:
+    """Record the throttled keys, and return the jobs admitted for them."""
+    throttles = [(rows.get(one.job_id.removeprefix(LIMITED)), one.data) for one in feed
+                 if one.state is JobState.RUNNING]
+    return {job_id for row, data in throttles if row is not None
+            for job_id in admission.throttled(row, int(data or b"0"))}
+
+
+def _steps_for_changes(admission: Admission, rows: Mapping[str, LimitedRow], change: Sequence[JobChange],
+                       now_ms: int) -> list[AdmissionStep]:
+    """Return one step per key holder: for the first change that releases its keys, else for its start."""
+    steps: dict[str, AdmissionStep] = {}
+    started: dict[str, AdmissionStep] = {}
+    for one in change:
+        if one.job_id == LIMITED and one.state is JobState.WAITING and (new := unpack_joined(one.data)):
+            admission.waiting.join(new)
+        row = rows.get(one.job_id.removeprefix(LIMITED))
+        if _ended_waiting(one, rows):
+            admission.ended_waiting(one.job_id.removeprefix(LIMITED))
+            if step := admission.pass_turn(one.job_id.removeprefix(LIMITED)):
+                steps[step.row.id] = step
+        if row is None or one.state is JobState.RUNNING:
+            continue
+        if row.id in steps and (one.state in LIVE or steps[row.id].line == GONE):  # an end overrules a pause
+            continue
+        if one.state is STARTED:
+            if step := admission.started(row, now_ms):
+                started[row.id] = step
+        elif step := admission.on_change(row, one.state, int(one.data or b"0"), now_ms):
+            steps[row.id] = step
+    return list((started | steps).values())

@@ -1,0 +1,165 @@
+"""The leader's use of run reports; see `core/leader/outliers.py` and `core/leader/retry_placement.py`."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final
+
+from callboard.actors.framework.base import DISPATCHER
+from callboard.core.errors import CodecError
+from callboard.core.execution.run_reports import RETRY_S, RUNS, digest, report_in
+from callboard.core.kv.values import InList
+from callboard.core.leader import outliers, retry_placement
+from callboard.core.leader.stored_outliers import ASK_OUTLIERS, Outlier, outliers_change, outliers_in
+from callboard.core.records import Assignment, ListHead, SessionId
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Sequence
+
+    from callboard.actors.framework.base import Parts
+    from callboard.core.execution.run_reports import PoolId, RunReport
+    from callboard.core.kv.values import KvEntry
+    from callboard.core.records import Epoch, Plan, PoolView, SessionView, Survey, Token
+
+POLL_S: Final = 10.0
+"""Fallback interval between checks, while notifications are reliable and no pool has a streak."""
+_OVERLAP_MS: Final = 10_000
+"""A report may be committed this much later than the time in its position."""
+_READ_MAX: Final = 2_000
+_SHARE: Final = 10
+_BURST_S: Final = 1.0
+"""Checks take at most a `_SHARE`th of the leader's time, averaged over this long."""
+
+
+class OutlierDetector:
+    """One term's knowledge of the pools' runs. Used only by its Dispatcher's thread. Store errors propagate.
+
+    Attributes:
+        held: The pools that get only trials.
+        queues: Their queues. The leader must see each job of these, which may be the next trial.
+    """
+
+    def __init__(self, parts: Parts) -> None:
+        """Start without reports."""
+        self._parts = parts
+        self._reports: dict[PoolId, RunReport] = {}
+        self._versions: dict[str, int] = {}
+        self._from_ms = 0
+        self._paced_s = -math.inf
+        self._suspects: dict[outliers.SuspectId, outliers.Suspect] = {}
+        self.held: dict[PoolId, Outlier] = {}
+        self.queues: frozenset[str] = frozenset()
+        self._trial_s: dict[PoolId, float] = {}
+        self._trials = 0
+        self._retries: dict[int, retry_placement.FailedRun] = {}
+        self._placed: set[Token] = set()
+        self._retry_s: dict[str, float] = {}
+
+    def check(self, epoch: Epoch, sessions: Sequence[SessionView]) -> float:
+        """Read the new reports, judge the pools, and return the seconds until the next check."""
+        parts, now_s = self._parts, self._parts.clock.boot_s()
+        poll_s = POLL_S if parts.store.notifications_reliable() else parts.config.poll_s
+        if len(sessions) <= 1 and not self.held and not self._retries:
+            return poll_s
+        if now_s < self._paced_s:
+            return self._paced_s - now_s
+        found = parts.store.read_entries([InList(RUNS, limit=_READ_MAX, first=self._from_ms), ASK_OUTLIERS])
+        entries, stored = found.entries
+        nodes = {view.session: view.info.node for view in sessions}
+        self._load(entries, now_s - found.now_ms / 1000, nodes)
+        self._from_ms = entries[-1].place if len(entries) == _READ_MAX else found.now_ms - _OVERLAP_MS
+        is_inherited = any(one.place != epoch.number for one in stored)
+        listed = outliers_in(stored)
+        self._suspects = outliers.judge(self._suspects, self._reports, sessions, now_s, {
+            ((SessionId(one.session), one.pool), one.name) for one in listed if is_inherited and one.ejected})
+        self._hold(sessions, nodes, now_s)
+        self._retries = retry_placement.pending(self._reports, now_s)
+        self._placed &= {one.retry.token for one in self._retries.values()}
+        self._find_due(now_s)
+        if is_inherited or listed != tuple(self.held.values()):
+            parts.store.apply_changes([outliers_change(list(self.held.values()), epoch.number)], epoch)
+        took_s = parts.clock.boot_s() - now_s
+        self._paced_s = max(self._paced_s, now_s - _BURST_S) + min(_SHARE * took_s, POLL_S)
+        return parts.config.poll_s if self._suspects else poll_s
+
+    def _load(self, entries: Sequence[KvEntry], offset_s: float, live: Collection[SessionId]) -> None:
+        for entry in entries:
+            if self._versions.get(entry.id) != entry.version:
+                try:
+                    key, report = report_in(entry, entry.place / 1000 + offset_s)
+                except CodecError as error:
+                    self._parts.emit(DISPATCHER, "dispatcher.report_unreadable", error=str(error))
+                else:
+                    self._reports[key] = report
+        self._versions = {entry.id: entry.version for entry in entries}
+        self._reports = {key: report for key, report in self._reports.items() if key[0] in live}
+
+    def _hold(self, sessions: Sequence[SessionView], nodes: dict[SessionId, str], now_s: float) -> None:
+        """Adopt the verdicts, and log those that have changed."""
+        before, pools = self.held, outliers.open_pools(sessions)
+        self.held = {key: Outlier(key[0], nodes[key[0]], key[1], one.is_ejected, name, one.runs.streak, one.runs.error)
+                     for key, (name, one) in outliers.held_pools(self._suspects).items()}
+        self.queues = frozenset(queue for key in self.held for queue in outliers.queues_of(pools[key]))
+        self._trial_s = {key: self._trial_s.get(key, now_s + outliers.TRIAL_S[0]) for key in self.held}
+        for key, one in self.held.items():
+            if key not in before or before[key].ejected != one.ejected:
+                event = "dispatcher.node_ejected" if one.ejected else "dispatcher.node_on_probation"
+                self._parts.emit(DISPATCHER, event, of_node=one.node, pool=one.pool, name=one.name, reason=one.reason)
+        for key, one in before.items():
+            if key not in self.held and key in pools:
+                self._parts.emit(DISPATCHER, "dispatcher.node_restored", of_node=one.node, pool=one.pool)
+
+    def _find_due(self, now_s: float) -> None:
+        """Note from when each queue has a retry to place."""
+        self._retry_s = {}
+        for _, retry, _ in self._retries.values():
+            if retry.token not in self._placed and now_s < retry.due_s + RETRY_S:
+                self._retry_s[retry.queue] = min(retry.due_s - retry_placement.EARLY_S,
+                                                 self._retry_s.get(retry.queue, math.inf))
+
+    def steers(self) -> bool:
+        """Return whether a retry or a trial is due, which only a full round can place."""
+        times_s = *self._retry_s.values(), *self._trial_s.values()
+        return bool(times_s) and self._parts.clock.boot_s() >= min(times_s)
+
+    def steer(self, plan: Plan, survey: Survey, closed: Collection[SessionId]) -> Plan:
+        """Add the trials that are due to a plan, and move its retries. `survey` includes the held pools."""
+        now_s = self._parts.clock.boot_s()
+        pools = outliers.open_pools(view for view in survey.sessions if view.session not in closed)
+        trials = self._due_trials(survey, pools, now_s)
+        queues = sorted({*trials, *(one.queue for one in plan.assignments
+                                    if now_s >= self._retry_s.get(one.queue, math.inf)
+                                    and survey.ready[one.queue] <= retry_placement.READY_MAX)})
+        if not queues:
+            return plan
+        heads = self._parts.store.read_wait_lists([ListHead(one, retry_placement.READY_MAX) for one in queues]).heads
+        healthy = {key: pool for key, pool in pools.items() if key not in self.held}
+        for queue, waiters in zip(queues, heads, strict=True):
+            trial = self._trial(trials[queue], queue, waiters[0].id, now_s) if queue in trials and waiters else ()
+            head = [self._retries.get(digest(one.id)) for one in waiters]
+            plan = retry_placement.steered(plan, queue, head[len(trial):], healthy, now_s)
+            plan = plan._replace(assignments=trial + plan.assignments)
+            planned = sum(one.jobs for one in plan.assignments if one.queue == queue)
+            self._placed.update(one.retry.token for one in head[:planned] if one is not None)
+        self._find_due(now_s)
+        return plan
+
+    def _due_trials(self, survey: Survey, pools: dict[PoolId, PoolView], now_s: float) -> dict[str, PoolId]:
+        """Return a pool for each queue whose first job may be a trial. A pool's queues take turns."""
+        trials: dict[str, PoolId] = {}
+        for key, at_s in sorted(self._trial_s.items(), key=lambda item: item[1]):
+            if now_s >= at_s and (pool := pools.get(key)) is not None and pool.held < pool.report.slots:
+                ready = [queue for queue in outliers.queues_of(pool) if survey.ready.get(queue) and queue not in trials]
+                if ready:
+                    trials[ready[self._trials % len(ready)]] = key
+        self._trials += bool(trials)
+        return trials
+
+    def _trial(self, key: PoolId, queue: str, job_id: str, now_s: float) -> tuple[Assignment, ...]:
+        job, name = self._parts.store.job(job_id), self.held[key].name
+        self._trial_s[key] = now_s + outliers.TRIAL_S[0]
+        if job is None or not outliers.may_be_trial(job):
+            return ()
+        if job.name == name or self._reports[key].is_failing:  # else the search for a job of that type goes on
+            self._trial_s[key] = now_s + self._suspects[key, name].pause_s
+        return (Assignment(*key, queue, 1),)

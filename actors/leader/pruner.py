@@ -1,0 +1,314 @@
+"""The leader's pruning of ended jobs, entity states, large results and the tag index, in batches."""
+
+from __future__ import annotations
+
+import math
+import threading
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.actors.framework.base import DISPATCHER
+from callboard.actors.leader.inboxes import InboxSweep
+from callboard.core.celery_broker.results import sweep_results
+from callboard.core.durable import approvals
+from callboard.core.durable.refusals import refused_among
+from callboard.core.durable.refused_jobs import ASK_REFUSED
+from callboard.core.durable.state_expiry import ASK_CURSOR, expire_states
+from callboard.core.errors import QueueError, in_words
+from callboard.core.execution import large_results
+from callboard.core.execution.file_owners import renew_marker
+from callboard.core.execution.large_results import files_of
+from callboard.core.kv.kinds import KINDS
+from callboard.core.kv.values import Change, Sweep
+from callboard.core.leader import batch_size
+from callboard.core.leader.check_budget import SweepBudget
+from callboard.core.monitoring.store_health import ASK_LAG, health_with, lag_change
+from callboard.core.storage import tags
+from callboard.core.storage.prune_scan import PruneScan, Spared
+from callboard.core.storage.stored_retention import ASK_RULES, check_pruned, settings_in
+from callboard.core.storage.unused_queues import drop_unused
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from callboard.actors.framework.base import Parts
+    from callboard.core.kv.values import KvEntry
+    from callboard.core.records import Epoch
+
+    _Task = Callable[["_Pass"], float]
+    """Does one batch of work, and returns the seconds until its next."""
+
+_FIRST: Final = 20
+"""Job batches in the first tag sweep. Each has up to 500 jobs."""
+_RESTS: Final = 4
+"""The pause after a page of a sweep, as a multiple of its duration."""
+_REST_MIN_S: Final = 0.05
+CHECK_S: Final = 60.0
+"""Interval between routine checks."""
+_FILES_BUSY_S: Final = 1.0
+_LATE_MAX_S: Final = 1.0
+"""Long rounds delay a batch. The following pauses make up for this much."""
+_WARN_AGAIN_S: Final = 900.0
+_QUEUES_S: Final = 3_600.0
+"""Interval between checks for unused queues."""
+_STATES_S: Final = 0.05
+"""The time for which states are checked without a pause."""
+_AGED_S: Final = 3_600.0
+"""Interval between sweeps of the entries that end by age."""
+
+
+class SweepPacer:
+    """The pace of a sweep: a page in each interval, and further ones with short pauses while its budget allows."""
+
+    def __init__(self, parts: Parts, interval_s: float) -> None:
+        """Schedule the first page."""
+        self._clock, self._interval_s = parts.clock, interval_s
+        self._at_s, self._goes_on = parts.clock.boot_s() + interval_s, False
+        self.budget = SweepBudget()
+
+    def run(self, sweep_page: Callable[[], tuple[bool, bool]]) -> float:
+        """Sweep a page if due. Return the seconds until the next, or infinity if done. Store errors propagate.
+
+        `sweep_page` returns whether more entries are due, and whether it has removed any.
+        """
+        if (began_s := self._clock.boot_s()) < self._at_s:
+            return self._at_s - began_s if self._goes_on else math.inf
+        self._at_s, self._goes_on = began_s + self._interval_s, False  # also applies after a failure
+        more, removed = sweep_page()
+        if not self.budget.goes_on(more=more, removed=removed):
+            return math.inf
+        now_s = self._clock.boot_s()
+        pause_s = max(_REST_MIN_S, _RESTS * (now_s - began_s))
+        self._at_s, self._goes_on = now_s + pause_s, True
+        return pause_s
+
+
+class TagSweep:
+    """The tag index cleaner. The pruner calls it only while a batch is due."""
+
+    def __init__(self, parts: Parts) -> None:
+        """Start with a small page."""
+        self._parts, self._batches = parts, _FIRST
+        self.pacer = SweepPacer(parts, 0.0)
+
+    def remove(self, epoch: Epoch, retention_s: float) -> float:
+        """See `SweepPacer.run`."""
+        batches = self._batches
+
+        def sweep_page() -> tuple[bool, bool]:
+            nonlocal batches
+            batches, removed = tags.sweep(self._parts.store, epoch, batches, retention_s)
+            return batches > 0, removed
+
+        self._batches = _FIRST  # unless this sweep goes on
+        if (pause_s := self.pacer.run(sweep_page)) < math.inf:
+            self._batches = batches
+        return pause_s
+
+
+class LargeResults:
+    """The cleaner of expired large results. Another thread handles the files, so no job waits for a slow bucket."""
+
+    def __init__(self, parts: Parts) -> None:
+        """Schedule the first check."""
+        self._parts = parts
+        self.pacer = SweepPacer(parts, CHECK_S)
+        self._removing: threading.Thread | None = None
+        self._renew_at_s = -math.inf
+
+    def remove(self, epoch: Epoch, retention_s: float = large_results.LATER_MS / 1000) -> float:
+        """See `SweepPacer.run`."""
+        if self._removing is not None and self._removing.is_alive():
+            return _FILES_BUSY_S
+        return self.pacer.run(partial(self._sweep_page, epoch, retention_s))
+
+    def _sweep_page(self, epoch: Epoch, retention_s: float) -> tuple[bool, bool]:
+        over, more, removed = large_results.prune_due(self._parts.store, epoch, retention_s)
+        if over or files_of(self._parts.store) is not None:
+            self._removing = threading.Thread(target=self._remove_files, args=(over,), name="large-results",
+                                              daemon=True)
+            self._removing.start()
+        return more, removed
+
+    def _remove_files(self, over: Sequence[large_results.Over]) -> None:
+        store, why = self._parts.store, "this node has no CALLBOARD_RESULTS"
+        try:
+            if (files := files_of(store)) is not None:
+                try:
+                    large_results.remove_files(store, files, over)
+                finally:
+                    if (now_s := self._parts.clock.boot_s()) >= self._renew_at_s:
+                        self._renew_at_s = now_s + CHECK_S / 2
+                        renew_marker(store, files, in_use=large_results.in_use(store))
+                return
+        except QueueError as error:
+            why = in_words(error)
+        self._parts.emit(DISPATCHER, "dispatcher.files_stay", files=len(over), error=why)
+
+
+class AgedEntries:
+    """The cleaner of the kinds that end by age. Their writers keep them few, but leave the last ones."""
+
+    def __init__(self, parts: Parts) -> None:
+        """Schedule the first sweep."""
+        self._parts = parts
+        self._at_s = parts.clock.boot_s() + CHECK_S
+
+    def remove(self, epoch: Epoch) -> float:
+        """Sweep if due, and ask for no pass of its own. Store errors propagate."""
+        if (now_s := self._parts.clock.boot_s()) >= self._at_s:
+            self._at_s, now_ms = now_s + _AGED_S, self._parts.store.store_now_ms()
+            sweeps = [Sweep(name, last=now_ms - kind.ttl_ms, prefix=True)
+                      for name, kind in KINDS.items() if kind.ttl_ms is not None]
+            self._parts.store.apply_changes([Change(sweeps)], epoch)
+        return math.inf
+
+
+class StoreWatch:
+    """The leader's record of pruning that lags, its log of store warnings, and its removal of unused queues."""
+
+    def __init__(self, parts: Parts) -> None:
+        """Schedule the first checks."""
+        self._parts = parts
+        self._behind: tuple[Epoch, int] | None = None
+        self._check_at_s = -math.inf
+        self._queues_at_s = parts.clock.boot_s() + CHECK_S
+        self._warned_s: dict[str, float] = {}
+
+    def check(self, epoch: Epoch, lag: Sequence[KvEntry], now_ms: int, unreadable_rules: int,
+              refused: Sequence[KvEntry] = ()) -> None:
+        """Run the checks that are due. It is called before each batch, so that failing batches count as a lag."""
+        store, now_s = self._parts.store, self._parts.clock.boot_s()
+        if self._behind is None or self._behind[0] != epoch:
+            self._behind = epoch, now_ms
+        if now_s < self._check_at_s:
+            return
+        self._check_at_s = now_s + CHECK_S
+        if not lag and now_ms - (since_ms := self._behind[1]) >= CHECK_S * 1000:
+            store.apply_changes([lag_change(since_ms)], epoch)
+        for one in health_with(store, lag, now_ms, unreadable_rules, refused).warnings():
+            if now_s - self._warned_s.get(one.kind, -math.inf) >= _WARN_AGAIN_S:
+                self._warned_s[one.kind] = now_s
+                self._parts.emit(DISPATCHER, "dispatcher.store_warning", kind=one.kind, warning=one.text)
+        if now_s >= self._queues_at_s:
+            self._queues_at_s = now_s + _QUEUES_S
+            if queues := drop_unused(store, epoch):
+                self._queues_at_s = now_s
+                self._parts.emit(DISPATCHER, "dispatcher.queues_removed", queues=queues)
+
+    def caught_up(self, epoch: Epoch, lag: Sequence[KvEntry]) -> None:
+        """Record that nothing more is due."""
+        self._behind = None
+        if lag:
+            self._parts.store.apply_changes([lag_change(None)], epoch)
+
+
+class _Pass(NamedTuple):
+    """What the pruner has read for one pass over its tasks."""
+
+    epoch: Epoch
+    time_ms: int
+    retention_s: float
+    lag: Sequence[KvEntry]
+    cursor: Sequence[KvEntry]
+    tags_due: bool
+
+
+def _paced(parts: Parts, sweep_page: Callable[[Epoch], tuple[bool, bool]]) -> _Task:
+    pacer = SweepPacer(parts, CHECK_S)
+    return lambda now: pacer.run(partial(sweep_page, now.epoch))
+
+
+class Pruner:
+    """The pruner of finished jobs. Used only by its Dispatcher's thread."""
+
+    def __init__(self, parts: Parts) -> None:
+        """Start with a small batch, like the `Assigner`."""
+        self._parts = parts
+        self._most = batch_size.FIRST
+        self._due_s = math.inf
+        self._pruned = 0
+        self._logged_s = 0.0
+        self._approvals_position = 0
+        self._tags = TagSweep(parts)
+        self._large = LargeResults(parts)
+        self._scan = PruneScan()
+        self._watch = StoreWatch(parts)
+        aged = AgedEntries(parts)
+        self._tasks: Sequence[_Task] = (
+            self._prune_and_watch,
+            lambda now: aged.remove(now.epoch),
+            lambda now: self._expire_states(now.epoch, now.cursor, now.time_ms),
+            lambda now: self._large.remove(now.epoch, now.retention_s),
+            lambda now: self._tags.remove(now.epoch, now.retention_s) if now.tags_due else math.inf,
+            _paced(parts, lambda epoch: sweep_results(parts.store, epoch)),
+            _paced(parts, InboxSweep(parts).check),
+            _paced(parts, self._sweep_approvals),
+        )
+
+    def prune(self, epoch: Epoch) -> float:
+        """Run each task once, and return the seconds until the next is due. Raises like `LeaderStore.prune`."""
+        found = self._parts.store.read_entries([ASK_RULES, ASK_LAG, ASK_CURSOR, tags.ASK_FIRST, ASK_REFUSED])
+        rules, lag, cursor, first_tags, refused = found.entries
+        self._spare(refused, found.now_ms)
+        settings = self._scan.settings = settings_in(rules)
+        retention_s = settings.shortest_s
+        self._watch.check(epoch, lag, found.now_ms, settings.unreadable, refused)
+        now = _Pass(epoch, found.now_ms, retention_s, lag, cursor, tags.is_due(first_tags, found.now_ms, retention_s))
+        return min(self._parts.config.prune_s, retention_s / 2, *[task(now) for task in self._tasks])
+
+    def _prune_and_watch(self, now: _Pass) -> float:
+        if (pause_s := self._prune_jobs(now.epoch)) == math.inf:
+            self._watch.caught_up(now.epoch, now.lag)
+        return pause_s
+
+    def _spare(self, refused: Sequence[KvEntry], now_ms: int) -> None:
+        """Keep refused jobs from being pruned. If they fill more than this page, they are read once a minute."""
+        lane = self._scan.failed
+        if len(refused) < ASK_REFUSED.limit:
+            lane.spared = Spared({entry.id for entry in refused}, now_ms)
+        elif lane.spared is None or abs(now_ms - lane.spared.read_ms) >= CHECK_S * 1000:
+            lane.spared = Spared(refused_among(self._parts.store, None), now_ms)
+
+    def _sweep_approvals(self, epoch: Epoch) -> tuple[bool, bool]:
+        self._approvals_position, removed = approvals.sweep(self._parts.store, epoch, self._approvals_position)
+        return self._approvals_position != 0, removed
+
+    def _prune_jobs(self, epoch: Epoch) -> float:
+        """Prune a batch, and a second one if no pause is due: a round between two may assign more than one removes."""
+        clock = self._parts.clock
+        until_s = clock.boot_s() + self._parts.config.lease_ttl_s * batch_size.OPERATION_SHARE / 2
+        pause_s = self._prune_batch(epoch)
+        return pause_s if pause_s or clock.boot_s() > until_s else self._prune_batch(epoch)
+
+    def _prune_batch(self, epoch: Epoch) -> float:
+        config, clock, most, scan = self._parts.config, self._parts.clock, self._most, self._scan
+        started_s = clock.boot_s()
+        self._most = max(batch_size.LEAST, most // 2)  # in case this batch fails, perhaps by taking too long
+        went = self._parts.store.prune(epoch, most, scan)
+        check_pruned(self._parts.store, scan.finished.chosen, scan.failed.chosen, epoch)
+        now_s, more = clock.boot_s(), scan.more or went >= most
+        self._most = batch_size.next_size(most, went, now_s - started_s, config.lease_ttl_s, config.assign_batch_max)
+        self._pruned += went
+        self._tags.pacer.budget.pruned(went)
+        self._large.pacer.budget.pruned(went)
+        if self._pruned and (not more or now_s - self._logged_s >= config.prune_s):
+            self._parts.emit(DISPATCHER, "dispatcher.pruned", jobs=self._pruned)
+            self._pruned, self._logged_s = 0, now_s
+        span_s = min(scan.finished.span_s, scan.failed.span_s)
+        late_s = min(max(0.0, started_s - self._due_s), _LATE_MAX_S)
+        self._due_s = now_s + batch_size.prune_pause_s(now_s - started_s, span_s) - late_s if more else math.inf
+        return max(0.0, self._due_s - now_s)
+
+    def _expire_states(self, epoch: Epoch, cursor: Sequence[KvEntry], now_ms: int) -> float:
+        clock, states = self._parts.clock, 0
+        started_s = clock.boot_s()
+        while True:
+            page = expire_states(self._parts.store, epoch, self._scan.settings, cursor, now_ms)
+            states += page.states
+            if not page.more or clock.boot_s() - started_s > _STATES_S:
+                break
+            (cursor,) = self._parts.store.read_entries([ASK_CURSOR]).entries
+        if states:
+            self._parts.emit(DISPATCHER, "dispatcher.pruned", jobs=0, states=states)
+        return batch_size.prune_pause_s(clock.boot_s() - started_s, math.inf) if page.more else math.inf

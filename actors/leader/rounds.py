@@ -1,0 +1,428 @@
+"""The leader's rounds, which assign jobs. The Dispatcher decides when they run."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from typing import TYPE_CHECKING, Final
+
+from callboard.actors.framework.base import DISPATCHER, WORKER, Actor, Component, handles
+from callboard.actors.leader.assigner import Assigner
+from callboard.actors.leader.outliers import OutlierDetector
+from callboard.actors.leader.unroutable import Rerouter
+from callboard.core.errors import QueueFull
+from callboard.core.leader import assignment, outliers
+from callboard.core.leader.direct_dispatch import direct_dispatches
+from callboard.core.leader.dispatch import Dispatch, NextAction
+from callboard.core.leader.session_cache import KEEP_FROM, CachedSessions, complete, keep, merge
+from callboard.core.messages import CheckSessionsDue, Hold, ReportDue, Round, SessionOpened, SessionOver, Taken
+from callboard.core.records import (
+    AssignedRange,
+    AssignReceipt,
+    DirectDispatch,
+    Epoch,
+    LeaderPoll,
+    Plan,
+    SessionId,
+    SessionView,
+    Survey,
+    TakenJobs,
+)
+from callboard.core.scheduling.opening_hours import closed_of, next_change_s, openings, without_closed
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection
+
+    from callboard.actors.framework.base import Parts
+    from callboard.actors.leader.failure_detector import FailureDetector
+    from callboard.actors.leader.leadership import LeaderHealth
+    from callboard.actors.leader.workflows import Flows
+    from callboard.core.kv.values import WriteResult
+    from callboard.core.leader.round_writes import RoundWrite
+    from callboard.core.ports import JobStore
+    from callboard.core.scheduling.opening_hours import Opening
+
+POLL_S: Final = 10.0
+"""Fallback poll interval if notifications are reliable."""
+_LEAST_S: Final = 0.01
+POLL_GAP_S: Final = 0.01
+"""Minimum interval between checks for due jobs, however many notifications arrive."""
+
+
+# The leader's cache of queues' opening hours; see `core/scheduling/opening_hours.py`.
+class KnownHours:
+    """The cached opening hours. Used only by its Dispatcher's thread.
+
+    Attributes:
+        queues: The queues that have opening hours.
+        until_s: The earliest time at which a queue may open or close. From then on, assignment needs a new read.
+        changed: The set of queues with hours, or of closed ones, has changed. The Dispatcher resets this.
+    """
+
+    def __init__(self, parts: Parts) -> None:
+        """Start with an expired cache."""
+        self._parts = parts
+        self.queues: dict[str, Opening] = {}
+        self.closed: frozenset[str] = frozenset()
+        self.until_s = -math.inf
+        self.changed = False
+
+    def read(self, epoch: Epoch) -> None:
+        """Read the opening hours. Store errors propagate."""
+        self.until_s, began_s = -math.inf, self._parts.clock.boot_s()
+        found = openings(self._parts.store, None, epoch)
+        self.until_s = began_s + next_change_s(found.values())  # from before the read: too early, never too late
+        closed = closed_of(found)
+        self.changed |= (found.keys(), closed) != (self.queues.keys(), self.closed)
+        self._tell(found, closed)
+        self.queues, self.closed = found, closed
+
+    def again_s(self) -> float:
+        """Return the seconds until the next read."""
+        parts = self._parts
+        poll_s = POLL_S if parts.store.notifications_reliable() else parts.config.poll_s
+        return min(max(self.until_s - parts.clock.boot_s(), _LEAST_S), poll_s)
+
+    def _tell(self, found: dict[str, Opening], closed: frozenset[str]) -> None:
+        emit = self._parts.emit
+        for queue in sorted(self.closed - closed):
+            emit(DISPATCHER, "dispatcher.queue_opened", queue=queue)
+        for queue in sorted(closed):
+            now = found[queue]
+            if queue in self.closed and self.queues[queue].unreadable == now.unreadable:
+                continue
+            if now.unreadable:
+                emit(DISPATCHER, "dispatcher.hours_unreadable", queue=queue, error=f"it is {now.describe(queue)}")
+            else:
+                emit(DISPATCHER, "dispatcher.queue_closed", queue=queue, opens_in_s=round(next_change_s([now])))
+
+
+# The leader's cached surveys of sessions; see `core/leader/session_cache.py`.
+class SessionCache:
+    """The cache of session views. Used only by its Dispatcher's thread."""
+
+    def __init__(self, store: JobStore, keep_from: int = KEEP_FROM) -> None:
+        """Start empty. With `keep_from` or more sessions, only changed ones are read."""
+        self._keep_from = keep_from
+        self._store = store
+        self._kept = CachedSessions()
+
+    def begin(self) -> None:
+        """Clear the cache for a new term."""
+        self._kept = CachedSessions()
+
+    def polled(self, poll: LeaderPoll) -> None:
+        """Replace the cache with a full read, which also picks up unrecorded changes."""
+        self._kept = keep(poll.number, poll.sessions)
+
+    def read(self, epoch: Epoch, ready_limit: int, *, counters: bool) -> Survey:
+        """Return `LeaderStore.survey` with all sessions. `counters` forces fresh heartbeat counters."""
+        if counters:
+            self._kept = self._kept._replace(number=0)
+        survey = self._store.survey(epoch, ready_limit, self._kept.known(self._keep_from))
+        kept = merge(self._kept, survey)
+        if kept is None:
+            survey = self._store.survey(epoch, ready_limit, 0)
+            kept = keep(survey.number, survey.sessions)
+        self._kept = kept
+        return complete(survey, kept)
+
+
+class Delivery(Component):
+    """The delivery of assigned jobs to the Workers of the leader's own node."""
+
+    def __init__(self, actor: Actor) -> None:
+        """Start without a session."""
+        super().__init__(actor)
+        self._pool_of = {share.queue: pool.name for pool in self.parts.config.pools for share in pool.queues}
+        self.session: SessionId | None = None
+        self._assigned = 0
+
+    @handles(SessionOpened)
+    def session_opened(self, message: SessionOpened) -> None:
+        """Remember the session, so that this node's jobs are assigned and fetched in one call."""
+        self.session = message.session
+
+    @handles(SessionOver, Hold)
+    def session_over(self, _message: SessionOver | Hold) -> None:
+        """Stop fetching jobs for this node, which has lost its session or is stopping."""
+        self.session = None
+
+    def deliver(self, receipt: AssignReceipt, permits: tuple[tuple[str, bytes], ...] = ()) -> int:
+        """Deliver fetched jobs to the local Workers, and return the number assigned to all nodes."""
+        count = sum(receipt.assigned.values())
+        by_pool: dict[str, list[AssignedRange]] = {}
+        for assigned in receipt.taken.ranges:
+            by_pool.setdefault(self._pool_of.get(assigned.job.queue, ""), []).append(assigned)
+        for pool, ranges in by_pool.items():
+            if self.session is not None:
+                self._give(pool, Taken(self.session, tuple(ranges), permits))
+        if count and not self._assigned:
+            self.later(1.0, ReportDue())
+        self._assigned += count
+        return count
+
+    def _give(self, pool: str, message: Taken) -> None:
+        try:
+            taken = self.tell(WORKER + pool, message)
+        except QueueFull:
+            taken = False
+        if not taken:  # the Worker is restarting, and will reconcile with the store
+            self.emit("dispatcher.worker_away", pool=pool, jobs=len(TakenJobs(message.hands)))
+
+    @handles(ReportDue)
+    def report(self, _message: ReportDue) -> None:
+        """Log the number of jobs assigned since the last report."""
+        self.emit("dispatcher.assigned", jobs=self._assigned)
+        self._assigned = 0
+
+
+class Rounds(Component):
+    """The content of the leader's rounds: each reads the store, plans and assigns. Store errors propagate.
+
+    Attributes:
+        state: The leader's state between two rounds; see `core/leader/dispatch.py`.
+        due_at_s: The time at which the next delayed job is due.
+    """
+
+    def __init__(
+        self, actor: Actor, health: LeaderHealth, detector: FailureDetector, flows: Flows, *,
+        trusted: Callable[[], bool], poll_again: Callable[[], None], reroute_s: float,
+    ) -> None:
+        """Keep the callbacks: `trusted` checks the term, and `poll_again` is called when a round sets `due_at_s`."""
+        super().__init__(actor)
+        parts = actor.parts
+        self._health, self._detector, self._flows = health, detector, flows
+        self._trusted, self._poll_again = trusted, poll_again
+        self.delivery = Delivery(actor)
+        self.state = Dispatch()
+        self._credits = assignment.Credits()
+        self.session_cache = SessionCache(parts.store)
+        self.assigner = Assigner(parts)
+        self._rerouter = Rerouter(parts, reroute_s, self.assigner)
+        self.hours = KnownHours(parts)
+        self._outliers = OutlierDetector(parts)
+        self._sessions: tuple[SessionView, ...] = ()
+        self.due_at_s = self._polled_s = 0.0
+        self._has_direct_dispatch = parts.store.characteristics.direct_dispatch
+
+    def begin(self) -> None:
+        """Discard the state of the previous term."""
+        self._credits = assignment.Credits()
+        self.session_cache.begin()
+        self._rerouter.begin()
+        self._outliers = OutlierDetector(self.parts)
+        self.due_at_s, self.hours.until_s = 0.0, -math.inf
+        self.state, self.assigner.dispatch_rules = self.state.begun(), ()
+
+    def rests(self) -> bool:
+        """Return whether the leader waits for a notification, with no job ready or due."""
+        return self.state.rests and self.now() < self.due_at_s
+
+    def due_soon(self) -> None:
+        """Bring the next check for due jobs forward, as far as its rate allows."""
+        self.due_at_s = min(self.due_at_s, max(self.now(), self._polled_s + POLL_GAP_S))
+
+    def eager_round(self, epoch: Epoch) -> None:
+        """Apply the eager plan, then run a full round unless no jobs remain."""
+        self.state, plan = self.state.take_ahead()
+        if not plan.empty and self._trusted() and self.now() < self.hours.until_s and not self._outliers.steers():
+            given = self._deliver(self.assigner.assign(epoch, plan, self.delivery.session))
+            if self.state.after_ahead(planned=plan.jobs, given=given) is NextAction.WAIT:
+                self.state = self.state.with_ahead(plan)
+                self._wait(epoch, 0)
+                self._health.back()
+                self._health.report_progress()
+                return
+        self.full_round(epoch)
+
+    def full_round(self, epoch: Epoch) -> None:
+        """Make due jobs ready, survey the store, and assign."""
+        self._promote(epoch)
+        survey = self._survey(epoch)
+        if self._trusted():
+            self._reroute(epoch, survey)
+            if self.now() < self.hours.until_s:
+                self._assign(epoch, survey)
+            else:  # a queue may have closed during the store calls
+                self.later(POLL_GAP_S, Round())
+            self.state = self.state.prepared(self.delivery.session, self._unprepared_queues())
+        self._health.back()
+        self._health.report_progress()
+
+    def write_and_assign(self, epoch: Epoch, write: RoundWrite, *, may_assign: bool) -> WriteResult:
+        """Store changes and assign the jobs that they make ready, in one operation. Another round gets any others."""
+        then = NextAction.ROUND  # also without an answer, since no notification announces these jobs
+        try:
+            plan, others = (Plan(), 0) if self._outliers.steers() else self._plan_for(epoch, write)
+            if not (may_assign and self._trusted() and self.now() < self.hours.until_s):
+                plan = Plan()
+            receipt = self.assigner.assign(epoch, plan._replace(changes=write.changes), self.delivery.session)
+            is_applied = all(receipt.written.done)  # if not, an unanswered request may have left jobs ready
+            given = self.delivery.deliver(receipt, write.permits if is_applied else ())
+            if is_applied and (not write.readies_others or self.state.single_node):  # else the eager plan is stale
+                then = self.state.after_changes(given=given, ready=others + receipt.written.ready)
+            return receipt.written
+        finally:
+            if then is NextAction.ROUND:
+                self.state = self.state.begun()
+                self.tell(DISPATCHER, Round())
+
+    def _plan_for(self, epoch: Epoch, write: RoundWrite) -> tuple[Plan, int]:
+        """Return the plan for the time after these changes, and the number of jobs that were ready before."""
+        is_eager = write.readies_others and self.state.rests and not write.needs_survey
+        if is_eager or not write.admitted:
+            return self.state.ahead if is_eager else Plan(), 0
+        seen = None if write.needs_survey else self.state.presumed()
+        if seen is None:
+            seen = self._note(self._survey(epoch))
+            self.state = self.state.prepared(self.delivery.session, self._unprepared_queues())
+        expected = without_closed(seen._replace(ready=Counter(seen.ready) + Counter(write.admitted)), self.hours.closed)
+        plan = self._plan(expected) if write.route is None else write.route(expected, self._plan)
+        return plan, sum(seen.ready.values())
+
+    def _survey(self, epoch: Epoch) -> Survey:
+        """Read the sessions, and the ready counts of the open queues."""
+        survey = self.session_cache.read(epoch, self.assigner.most, counters=self._detector.doubts)
+        self._health.report_progress()
+        if self.now() >= self.hours.until_s:
+            self.read_hours(epoch)
+        return without_closed(survey, self.hours.closed)
+
+    def _promote(self, epoch: Epoch) -> None:
+        now_s, config = self.now(), self.parts.config
+        poll_s = config.poll_s if self.due_at_s == math.inf else config.due_poll_s
+        if now_s < self.due_at_s and (now_s < self._polled_s + poll_s or self.parts.store.notifications_reliable()):
+            return
+        self._polled_s = now_s
+        promoted = self.parts.store.promote_due(epoch, self.assigner.most)
+        self._health.report_progress()
+        if promoted.moved:
+            self.state = self.state.woken()
+        next_s = math.inf if promoted.next_due_s is None else promoted.next_due_s
+        self.due_at_s = max(now_s + next_s, self.now() + 0.001)  # the store's answer may have taken longer than that
+        self._poll_again()
+
+    def _note(self, survey: Survey) -> Survey:
+        """Record a survey, and return it with only the sessions that may receive jobs."""
+        seen = self._eligible(survey)
+        single_node = all(view.session == self.delivery.session for view in survey.sessions)
+        if self.state.single_node and not single_node:
+            self.later(0.0, CheckSessionsDue())  # there is now another node to watch
+        self.state = self.state.surveyed(seen, single_node=single_node)
+        return seen
+
+    def _eligible(self, survey: Survey) -> Survey:
+        self._sessions = survey.sessions
+        return outliers.without(self._detector.trusted(survey), self._outliers.held)
+
+    def _unprepared_queues(self) -> Collection[str]:
+        """Return the queues that get no eager plan and no direct dispatch."""
+        return self._outliers.queues.union(self.hours.queues)
+
+    def _steered_plan(self, survey: Survey) -> Plan:
+        """Plan a round, with its trials and retries. A plan that routes prefetched jobs keeps its order."""
+        usual = Plan()
+
+        def decide(seen: Survey) -> Plan:
+            nonlocal usual
+            usual = self._plan(seen)
+            return usual
+
+        plan = self._flows.plan(self._note(survey), decide)
+        if plan != usual or not self._outliers.steers():
+            return plan
+        plan = self._outliers.steer(plan, self._detector.trusted(survey), self._credits.turns.closed)
+        return plan if self.now() < self.hours.until_s else Plan()  # a queue may have closed during its reads
+
+    def _assign(self, epoch: Epoch, survey: Survey) -> None:
+        most = self.assigner.most
+        plan = self._steered_plan(survey)
+        ready = sum(survey.ready.values())
+        if plan.empty:
+            if self.state.after_no_plan(ready) is NextAction.WAIT:
+                self._wait(epoch, ready)
+            return
+        given = self._deliver(self.assigner.assign(epoch, plan, self.delivery.session))
+        then = self.state.after_plan(planned=plan.jobs, given=given, ready=ready, most=most)
+        if then is NextAction.WAIT:
+            self._wait(epoch, 0)
+        elif then is NextAction.ROUND:
+            self.tell(DISPATCHER, Round())
+
+    def _plan(self, survey: Survey) -> Plan:
+        plan, self._credits = assignment.plan(survey, self._credits, max_batch=self.assigner.most, now_s=self.now())
+        return plan
+
+    def _wait(self, epoch: Epoch, ready: int) -> None:
+        """Ask the store for a notification. Run another round if it has ready jobs that the survey missed."""
+        self.assigner.dispatch_rules = self._dispatch_rules()
+        receipt = self.assigner.assign(epoch, Plan(), self.delivery.session)
+        if self.hours.closed and not receipt.idle and not ready:  # the store counts the jobs of closed queues, too
+            receipt = receipt._replace(idle=not self._survey(epoch).ready)
+        self.state = self.state.assigned(receipt)
+        if not self.state.idle and not ready:
+            self.tell(DISPATCHER, Round())
+
+    def _dispatch_rules(self) -> tuple[DirectDispatch, ...]:
+        return (direct_dispatches(self.state.seen, self.delivery.session, self._unprepared_queues())
+                if self._has_direct_dispatch else ())
+
+    def _reroute(self, epoch: Epoch, survey: Survey) -> None:
+        """Periodically assign unroutable jobs to nodes that can now run them."""
+        if not self._rerouter.due(self.now()):
+            return
+        trusted = self._detector.trusted(survey)
+        shared = tuple(view._replace(isolating=False) for view in trusted.sessions)  # `closed` covers isolation
+        receipt, again_s = self._rerouter.assign(
+            epoch, survey, trusted._replace(sessions=shared), self._credits.turns.closed, self.now(),
+            self.hours.closed)
+        self._health.report_progress()
+        if again_s is not None:
+            self.later(again_s, Round())
+        if receipt is not None:
+            self._deliver(receipt)
+
+    def _deliver(self, receipt: AssignReceipt) -> int:
+        self.state = self.state.assigned(receipt)
+        return self.delivery.deliver(receipt)
+
+    def polled(self, epoch: Epoch, seen: LeaderPoll, polled_s: float) -> None:
+        """Request a round if a poll found jobs, or else bring the prepared plans up to date."""
+        self._polled_s, self.due_at_s = polled_s, polled_s + seen.due_s
+        self._sessions, ready = seen.sessions, seen.ready
+        if ready and self.hours.closed and self.state.idle:  # they may all be of closed queues
+            survey = self._survey(epoch)
+            ready = bool(survey.ready or survey.isolated)
+        some = ready or not seen.due_s or (seen.unroutable and self._rerouter.due(self.now()))
+        if some and self.state.waits:
+            self.state = self.state.woken()
+            self.tell(DISPATCHER, Round())
+        elif self.rests():
+            trusted = self._eligible(Survey(seen.sessions, {}))
+            state = self.state.surveyed(trusted, single_node=self.state.single_node)
+            self.state = state.prepared(self.delivery.session, self._unprepared_queues())
+            if self._dispatch_rules() != self.assigner.dispatch_rules:
+                self._wait(epoch, 0)
+
+    def check_outliers(self, epoch: Epoch) -> float:
+        """Judge the pools, drop prepared plans if the verdict changed, and return the seconds until the next check."""
+        before = set(self._outliers.held)
+        try:
+            return self._outliers.check(epoch, self._sessions)
+        finally:
+            if set(self._outliers.held) != before:
+                self.state, self.assigner.dispatch_rules = self.state.begun(), ()
+                self.tell(DISPATCHER, Round())
+
+    def read_hours(self, epoch: Epoch) -> float:
+        """Read the opening hours, drop prepared plans if they changed, and return the seconds until the next read."""
+        self.hours.read(epoch)
+        self._health.report_progress()
+        if self.hours.changed:
+            self.state, self.assigner.dispatch_rules = self.state.begun(), ()
+            self.tell(DISPATCHER, Round())
+            if self._has_direct_dispatch:
+                self.assigner.assign(epoch, Plan())  # withdraws the direct dispatch rules
+            self.hours.changed = False
+        return self.hours.again_s()

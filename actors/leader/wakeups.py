@@ -1,0 +1,97 @@
+"""The leader's store I/O for waking jobs. `core/durable/wakeups.py` makes the decisions. Store errors propagate."""
+
+from __future__ import annotations
+
+from itertools import chain
+from typing import TYPE_CHECKING
+
+from callboard.core.durable.children import parents_of
+from callboard.core.durable.events import Awaited, Call, WaitKind, call_in, put_awaits, waiter_of
+from callboard.core.durable.sleepers import is_asleep
+from callboard.core.durable.wakeups import Seen, after_call, called, calls_for_parents, only_with, stays, wake_up
+from callboard.core.kv.kinds import AWAITS, WAKES
+from callboard.core.kv.values import Change, Drop, InList
+from callboard.core.leader.round_writes import RoundWrite
+from callboard.core.limits.stored_admission import holds_of
+from callboard.core.records import JobState
+from callboard.core.storage.job_states import in_parts, states_of
+from callboard.core.workflows.plan import Root
+from callboard.core.workflows.progress import plan_of
+from callboard.core.workflows.stored_plans import CALLS_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from callboard.actors.leader.round_writer import RoundWriter
+    from callboard.core.kv.values import KvEntry
+    from callboard.core.ports import FlowStore
+    from callboard.core.records import Epoch, FlowChanges
+
+
+def wake(store: FlowStore, writer: RoundWriter, found: FlowChanges) -> None:
+    """Add to a round the wake-up calls that are due, and those for the parents of children that have ended."""
+    due = {entry: call_in(entry) for entry in found.calls if entry.place <= found.now_ms}
+    parents = calls_for_parents(found.feed) + _calls_after_purge(store, writer.epoch, found)
+    meant = waiters(store, [*filter(None, due.values()), *parents])
+    calls: list[tuple[KvEntry | None, Call]] = [(entry, call) for entry, call in due.items() if call is not None]
+    calls += [(None, call) for call in parents if meant[call]]
+    if unreadable := [Drop(WAKES, entry.id) for entry, call in due.items() if call is None]:
+        writer.add(RoundWrite((Change(unreadable),)))
+    if not calls:
+        return
+    seen = _seen(store, {call: meant[call] for _, call in calls}, found.now_ms)
+    sleepers = {waiter_of(one): one for one in chain(*meant.values())}
+    wakeups = {job_id: change for job_id, one in sleepers.items() if (change := wake_up(one, seen)) is not None}
+    refused: set[str] = set()
+    for part in list(in_parts(list(wakeups)))[:-1]:  # too many for one write
+        written = writer.commit(RoundWrite(tuple(map(wakeups.pop, part)), readies_others=True))
+        refused.update(job_id for job_id, done in zip(part, written.done, strict=True) if not done)
+    delayed = {job_id: change for job_id, change in wakeups.items() if seen.states[job_id] is JobState.DELAYED}
+    changes = list(wakeups.values())
+    for entry, call in calls:
+        jobs = list(map(waiter_of, meant[call]))
+        changes += after_call(entry, call, seen, [delayed[job_id] for job_id in jobs if job_id in delayed],
+                              again=stays(jobs, refused, seen))
+    writer.add(RoundWrite(tuple(changes), readies_others=bool(delayed)))
+
+
+def with_parents(store: FlowStore, write: RoundWrite, ends: Mapping[Call, Change], now_ms: int) -> RoundWrite:
+    """Add to a write the wake-ups of the parents whose children it ends. The change feed covers any that it misses."""
+    if not (meant := {call: some for call, some in waiters(store, list(ends)).items() if some}):
+        return write
+    seen, moved = _seen(store, meant, now_ms), write.moved
+    wakeups = {waiter_of(one): only_with(change, ends[call]) for call, some in meant.items() for one in some
+               if waiter_of(one) not in moved and (change := wake_up(one, seen)) is not None}
+    has_delayed = any(seen.states[job_id] is JobState.DELAYED for job_id in wakeups)
+    return RoundWrite((*write.changes, *wakeups.values()), readies_others=write.readies_others or has_delayed)
+
+
+def waiters(store: FlowStore, calls: Sequence[Call]) -> dict[Call, list[KvEntry]]:
+    """Return the `awaits` entries that each call is meant for."""
+    waiting: dict[str, Sequence[KvEntry]] = {}
+    for boxes in in_parts(list(dict.fromkeys(call.box for call in calls)), CALLS_MAX):
+        waiting.update(zip(boxes, store.read_entries([InList(AWAITS, box) for box in boxes]).entries, strict=True))
+    return {call: called(call, waiting[call.box]) for call in calls}
+
+
+def _calls_after_purge(store: FlowStore, epoch: Epoch, found: FlowChanges) -> list[Call]:
+    """Return calls for the parents of purged children. Their waits went with those, and are written again."""
+    gone = {one.job_id for one in found.feed if one.state is JobState.FORGOTTEN}
+    links = parents_of(store, [row.flow for row in found.flows
+                               if row.flow in gone and (not row.version or plan_of(row).root is Root.OPEN)])
+    names = {link.parent: link.name for link in links.values()}
+    parents = [job.id for part in in_parts(list(names)) for job in store.records(part)
+               if job.state is JobState.RUNNING or is_asleep(job)]
+    if parents:
+        waits = [Awaited(WaitKind.JOB, names[job_id], found.now_ms, None, job_id) for job_id in parents]
+        store.apply_changes([Change([put_awaits(one.box, one, number=-1)], owner=one.box) for one in waits], epoch)
+    return [Call(job_id, "") for job_id in parents]
+
+
+def _seen(store: FlowStore, meant: Mapping[Call, Sequence[KvEntry]], now_ms: int) -> Seen:
+    """Read the states of the calls' mailbox owners and waiters."""
+    job_ids = [*(call.box for call in meant), *(waiter_of(one) for some in meant.values() for one in some)]
+    states = states_of(store, list(dict.fromkeys(job_ids)))
+    delayed = [job_id for job_id, state in states.items() if state is JobState.DELAYED]
+    holders = holds_of(store, delayed)
+    return Seen(now_ms, states, holders)

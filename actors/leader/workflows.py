@@ -1,0 +1,243 @@
+"""The leader's processing of the change feed: advances workflows and wakes jobs, and drives sagas and admission."""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
+
+from callboard.actors.framework.base import DISPATCHER
+from callboard.actors.leader.admission import GATHER_S, AdmissionControl
+from callboard.actors.leader.inboxes import boxes_to_check, check_inboxes
+from callboard.actors.leader.round_writer import RoundWriter
+from callboard.actors.leader.sagas import Logged, check_sagas, follow_dependents
+from callboard.actors.leader.wakeups import waiters, wake, with_parents
+from callboard.core.durable.children import parents_of
+from callboard.core.durable.refusals import with_refused_as_waiting
+from callboard.core.durable.sagas import check_parked, checks_now
+from callboard.core.durable.wakeups import early_calls
+from callboard.core.leader.check_budget import CheckBudget
+from callboard.core.leader.deferred_acks import DEFER_MS, may_defer
+from callboard.core.leader.round_writes import RoundWrite
+from callboard.core.lifecycle import LIVE
+from callboard.core.records import FlowEnd, JobState
+from callboard.core.storage.change_feed import LIMITED
+from callboard.core.storage.job_states import states_of
+from callboard.core.workflows.plan import Root
+from callboard.core.workflows.progress import AGAIN_S, CHECK_ENDED_S, all_to_check, moves_of, plan_of
+from callboard.core.workflows.rerun import fit_for_rerun
+from callboard.core.workflows.reused_ids import drop_earlier_plans
+from callboard.core.workflows.stored_plans import CHECKS_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Sequence
+
+    from callboard.actors.framework.base import Parts
+    from callboard.core.kv.values import Cursor
+    from callboard.core.leader.round_writes import Assign
+    from callboard.core.ports import FlowStore, JobStore
+    from callboard.core.records import Epoch, FlowChanges, FlowMove, Plan, Survey
+
+FLOWS_TOPIC: Final = "flows"
+"""The topic that stores notify when the change feed has entries."""
+POLL_S: Final = 10.0
+"""Fallback poll interval."""
+_LEAST: Final = 50
+"""Jobs that a workflow may start per operation, even if others have used up the limit."""
+_SAGAS_S: Final = 60.0
+_CHECKS_PER_END: Final = 4
+"""Routine checks that a workflow's end earns, so that they pass all plans long before as many new ones are stored."""
+
+
+class RoutineChecks:
+    """The pace of the checks for changes that nothing has announced."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        """Start with a batch of plans due. `clock` returns seconds."""
+        self._clock = clock
+        self._plans = CheckBudget(CHECKS_MAX, POLL_S, batches_max=3)
+        self._sagas_s = clock() + _SAGAS_S
+        self._cursor: Cursor | None = None
+
+    def allows_plans(self) -> bool:
+        """Return whether this round checks a batch of plans."""
+        return self._plans.allows(self._clock())
+
+    def count(self, found: FlowChanges, moves: Sequence[FlowMove]) -> None:
+        """Charge a round's checks. Each that has changed or deleted its plan earns another batch."""
+        if found.due_checks:
+            self._plans.spend(self._clock())
+            plans = {row.flow: row.plan for row in found.flows if row.flow in found.due_checks}
+            self._plans.earn(CHECKS_MAX * sum(move.plan != plans.get(move.flow, move.plan) for move in moves))
+        self._plans.earn(_CHECKS_PER_END * sum(move.end is not None for move in moves))
+
+    def check_sagas(self, store: JobStore, epoch: Epoch) -> None:
+        """Check a few parked sagas once a minute. Store errors propagate."""
+        if self._clock() >= self._sagas_s:
+            self._sagas_s = self._clock() + _SAGAS_S
+            self._cursor = check_parked(store, epoch, self._cursor)
+
+
+class Advanced(NamedTuple):
+    """The result of one round.
+
+    Attributes:
+        ready: The number of jobs that became ready.
+        again: Partly processed workflows, to pass to the next round.
+        goes_on: Another round may have work, since a round's own writes also enter the change feed.
+        ended: The workflows that ended, with their outcomes.
+        next_s: Seconds until a wake-up may be due without a notification, or None.
+        logged: Events of sagas and inboxes to log.
+    """
+
+    ready: int
+    again: frozenset[str]
+    goes_on: bool
+    ended: tuple[tuple[str, FlowEnd], ...] = ()
+    next_s: float | None = None
+    logged: Sequence[Logged] = ()
+
+
+def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] = (),
+            admission: AdmissionControl | None = None, checks: RoutineChecks | None = None) -> Advanced:
+    """Run one round, which costs one read if nothing has changed. Store errors propagate.
+
+    Args:
+        store: The cluster's store.
+        epoch: The leader's epoch.
+        limit: The maximum number of changes to read, and of jobs to start.
+        again: The workflows that the previous round left partly processed.
+        admission: Admits jobs with keys or tenants, whose changes share the feed.
+        checks: Paces the routine checks. Without it, all plans that are due are checked, and no parked saga.
+    """
+    return _process(store, epoch, limit, _read(store, epoch, limit, again, admission, checks), admission, checks)
+
+
+def _read(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str], admission: AdmissionControl | None,
+          checks: RoutineChecks | None) -> FlowChanges:
+    return store.read_feed(epoch, limit, sorted(again), routine=checks is None or checks.allows_plans(),
+                           heads=() if admission is None else admission.heads_wanted())
+
+
+def _process(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges, admission: AdmissionControl | None,
+             checks: RoutineChecks | None, *, assign: Assign | None = None) -> Advanced:
+    """Decide on what a round has read, and store that in one write. With `assign`, it also assigns jobs."""
+    writer, logged = RoundWriter(store, epoch, assign), list[Logged]()
+    if boxes := boxes_to_check(found):  # before their ends are acknowledged, and their wake-up requests deleted
+        logged = check_inboxes(cast("JobStore", store), epoch, boxes)[1]
+    wake(store, writer, found)  # no later than the acknowledgement of a child's end
+    done = _advance_flows(store, writer, limit, found, checks)
+    asked = [one for one in found.feed if one.job_id.startswith(LIMITED)]
+    goes_on = done.goes_on or bool(boxes)
+    if admission is not None and (asked or admission.is_due(found.now_ms)):
+        goes_on |= admission.advance(writer, asked, more=found.more, read_ms=found.now_ms, heads=found.heads)
+    writer.flush()
+    if found.saga_ms is not None and checks is not None:
+        checks.check_sagas(cast("JobStore", store), epoch)
+    if found.saga_ms is not None and found.saga_ms <= found.now_ms:
+        logged += check_sagas(cast("JobStore", store), epoch, None if admission is None else admission.kept_turns)
+    due_ms = [*(call.place for call in found.calls[:1]), *([] if found.saga_ms is None else [found.saga_ms])]
+    next_s = min(((at_ms - found.now_ms) / 1000 for at_ms in due_ms if at_ms > found.now_ms), default=None)
+    return done._replace(ready=writer.ready, goes_on=goes_on or any(at_ms <= found.now_ms for at_ms in due_ms),
+                         next_s=next_s, logged=logged)
+
+
+def _advance_flows(store: FlowStore, writer: RoundWriter, limit: int, found: FlowChanges,
+                   checks: RoutineChecks | None) -> Advanced:
+    if not found.flows:
+        return Advanced(0, frozenset(), goes_on=found.more)
+    if drop_earlier_plans(store, writer.epoch, found):
+        return Advanced(0, frozenset(row.flow for row in found.flows), goes_on=True)
+    found, states = with_refused_as_waiting(store, found, states_of(store, all_to_check(found)))
+    decide = partial(moves_of, found, states, limit, min(_LEAST, limit))
+    moves = decide()
+    if asked := [job_id for move in moves for job_id in move.asks]:
+        moves = decide(fit_for_rerun(cast("JobStore", store), asked))
+    updates, sagas = _keeping_results(store, found, moves), list[str]()
+    if found.saga_ms is not None:
+        updates, sagas = follow_dependents(store, found.flows, updates)
+    ended = tuple((move.flow, move.end) for move in moves if move.end is not None)
+    changes = dict(zip((move.flow for move in updates), store.flow_changes(updates), strict=True))
+    write = RoundWrite((*checks_now(store, sagas), *changes.values()),
+                       readies_others=any(move.begin or move.retry or move.rerun for move in updates))
+    writer.add(with_parents(store, write, {call: changes[call.box] for call in early_calls(ended)}, found.now_ms))
+    if checks is not None:
+        checks.count(found, updates)
+    unfinished = frozenset(move.flow for move in moves if move.check_s == AGAIN_S)
+    return Advanced(0, unfinished, goes_on=True, ended=ended)
+
+
+def _keeping_results(store: FlowStore, found: FlowChanges, moves: Sequence[FlowMove]) -> Sequence[FlowMove]:
+    """Keep the plan and the results of a pruned child for as long as its parent may come back for them."""
+    links = parents_of(store, [move.flow for move in moves if move.plan is None])
+    states = states_of(store, [link.parent for link in links.values()])
+    plans = {row.flow: row.plan for row in found.flows if row.flow in links and plan_of(row).root is Root.DONE
+             and states.get(links[row.flow].parent) in {*LIVE, JobState.FAILED}}
+    return [move._replace(plan=plans[move.flow], check_s=CHECK_ENDED_S) if move.flow in plans else move
+            for move in moves]
+
+
+def settle(store: FlowStore, epoch: Epoch, limit: int, admission: AdmissionControl | None = None) -> int:
+    """Run rounds until no work is left, and return how many jobs became ready. For use without a cluster."""
+    ready, again, goes_on = 0, frozenset[str](), True
+    while goes_on:
+        done = advance(store, epoch, limit, again, admission)
+        ready, again, goes_on = ready + done.ready, done.again, done.goes_on
+    return ready
+
+
+class Flows:
+    """The driver of workflow and admission rounds. Used only by its Dispatcher's thread."""
+
+    def __init__(self, parts: Parts, assign: Assign) -> None:
+        """Start with no state loaded."""
+        self._parts = parts
+        self._again: frozenset[str] = frozenset()
+        self._admission = AdmissionControl(parts.store)
+        self._checks = RoutineChecks(parts.clock.boot_s)
+        self._gathers_until_s = 0.0
+        self._assign = assign
+        self._concluded: Collection[str] = ()
+        self._defers_until_s = math.inf
+
+    def begin(self) -> None:
+        """Reset for a new term."""
+        self._admission.begin()
+
+    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
+        """See `AdmissionControl.plan`."""
+        return self._admission.plan(survey, decide)
+
+    def advance(self, epoch: Epoch, limit: int) -> float:
+        """Run one round, and return the seconds until the next. Store errors propagate."""
+        if (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
+            return max(left_s, GATHER_S)
+        again, self._again = self._again, frozenset()
+        found = _read(self._parts.store, epoch, limit, again, self._admission, self._checks)
+        if not again and (left_s := self._defer_s(found)) > 0:
+            return max(left_s, GATHER_S)
+        self._defers_until_s = math.inf
+        done = _process(self._parts.store, epoch, limit, found, self._admission, self._checks, assign=self._assign)
+        self._concluded = ()
+        self._again = done.again
+        self._gathers_until_s, self._admission.gather_s = self._parts.clock.boot_s() + self._admission.gather_s, 0.0
+        for flow, end in done.ended:
+            if end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP):
+                state = "completed" if end is FlowEnd.CONCLUDE else "failed"
+                self._parts.emit(DISPATCHER, "dispatcher.workflow_ended", job=flow, state=state)
+        for event, fields in done.logged:
+            self._parts.emit(DISPATCHER, event, **fields)
+        self._concluded = {call.box for call, parents in waiters(self._parts.store, early_calls(done.ended)).items()
+                           if not parents}  # read after the write: a parent may have fallen asleep before it
+        next_s = min(one for one in (self._admission.next_s, done.next_s, POLL_S) if one is not None)
+        return 0.0 if done.goes_on else next_s
+
+    def _defer_s(self, found: FlowChanges) -> float:
+        """Return for how long these changes may wait for others; see `core/leader/deferred_acks.py`."""
+        ends = (one for one in found.feed if one.job_id.startswith(LIMITED))
+        if (not may_defer(found, self._concluded) or boxes_to_check(found)
+                or not self._admission.can_wait(ends, found.now_ms, found.now_ms + DEFER_MS)):
+            return 0.0
+        now_s = self._parts.clock.boot_s()
+        self._defers_until_s = min(self._defers_until_s, now_s + DEFER_MS / 1000)
+        return self._defers_until_s - now_s

@@ -1,0 +1,219 @@
+"""Start permits on a node: a job with keys needs a permit from the store, or a key handed over locally.
+
+Starts under a rate limit are reported to the leader.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from contextlib import suppress
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from callboard.actors.pool.start_marks import AGE_S, POLL_S
+from callboard.core.definitions.retry import next_pause_s
+from callboard.core.errors import QueueError
+from callboard.core.execution.runs import EndKind
+from callboard.core.kv.values import ABSENT
+from callboard.core.limits.handover import Handover, PoolKeys, PoolTurns
+from callboard.core.limits.prefetch import key_to_hand_over
+from callboard.core.limits.start_permits import hand_over, return_permit, take_permits, tell_started
+from callboard.core.limits.stored_admission import PREFETCH_TOPIC
+from callboard.core.limits.wait_lists import about_of
+from callboard.core.messages import StartsAnswered
+from callboard.core.records import Completed, OutcomeKind, Step
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+
+    from callboard.actors.framework.io_thread import IoThread
+    from callboard.core.execution.runs import RunEnd
+    from callboard.core.ports import Executor, JobStore, Subscription
+    from callboard.core.records import AssignedRange, Held, Outcome, TakenJob, Token
+
+PAUSE_MAX_S: Final = 0.25
+"""Maximum interval between checks while jobs wait for a slot or key; also the retry delay in a store outage."""
+_PART: Final = 1_000
+
+
+class StartPermits:
+    """One Worker's start permits. One store call runs at a time, on the thread that sends outcomes."""
+
+    def __init__(self, store: JobStore, executor: Executor, answer: Callable[[StartsAnswered], None],
+                 wake: Callable[[], None]) -> None:
+        """Start empty. `answer` replies from the I/O thread; `wake` requests a check from the listener thread."""
+        self._wake = wake
+        self._store = store
+        self._executor = executor
+        self._answer = answer
+        self._waiting: dict[Token, AssignedRange] = {}  # jobs that await a permit
+        self._untold: dict[Token, int] = {}  # entry versions of rate-limited jobs with unreported starts
+        self._begun_s: dict[Token, float] = {}
+        self._busy = False
+        self._pause_s = POLL_S
+        self._again_s = -math.inf
+        self._keys = PoolKeys()
+        self._turns = PoolTurns()
+        self._handovers: deque[Handover] = deque()  # not stored yet; consumed by the I/O thread
+        self._subscription: Subscription | None = None
+        self._reread_s = -math.inf  # when the prefetched jobs' entries are next read
+
+    @property
+    def prefetched(self) -> int:
+        """The number of jobs that wait here for their keys."""
+        return len(self._keys) + len(self._turns)
+
+    def without_limited(self, ranges: Sequence[AssignedRange]) -> list[AssignedRange]:
+        """Hold back the jobs that need a permit, and return the others. A failed() hook needs none."""
+        self._waiting |= {assigned.job.token: assigned for assigned in ranges
+                          if assigned.job.limited and assigned.job.step is Step.HANDLE}
+        return [assigned for assigned in ranges if assigned.job.token not in self._waiting]
+
+    def permitted(self, key_specs: Mapping[str, bytes], now_s: float) -> list[AssignedRange]:
+        """Return the waiting jobs if the local leader has just admitted them all, so that they need no read."""
+        ids = [assigned.job.id for assigned in self._waiting.values()]
+        if len(key_specs.keys() & ids) < len(ids):  # also if a stale run of one still waits
+            return []
+        for token, (job, _) in self._waiting.items():
+            if (key := key_to_hand_over(key_specs[job.id])) is not None:
+                self._keys.holds(token, key)
+            if serial := about_of(key_specs[job.id]).serial:
+                self._turns.add(job.held, serial, "", now_s)
+        return self.withdraw()
+
+    def slots_freed(self) -> bool:
+        """Reset the backoff after slots were freed, and return whether a rate-limited job may start now."""
+        self._pause_s = POLL_S
+        return bool(self._untold)
+
+    def poll(self, io: IoThread, held: Mapping[Token, TakenJob], now_s: float) -> float | None:
+        """Request permits and report starts. Return the seconds to the next check; None if idle or awaiting a reply."""
+        if self._busy:
+            return None
+        if now_s < self._again_s:
+            return self._again_s - now_s
+        self._untold = {token: version for token, version in self._untold.items() if token in held}
+        begun = [run.token for run in self._executor.running() if run.begun] if self._untold else []
+        self._begun_s = {token: self._begun_s.get(token, now_s) for token in begun if token in self._untold}
+        # Wait briefly: a worker process may be preempted between signalling the start and running the job.
+        started = [held[token].held for token, seen_s in self._begun_s.items() if now_s - seen_s >= AGE_S][:_PART]
+        self._keys.keep(held)
+        overdue = {*self._keys.overdue(now_s), *self._turns.stranded(held, now_s)}
+        asked = self._to_ask(now_s)
+        if asked or started:
+            self._busy = True
+            io.run(lambda: self._call(asked, started, overdue))
+            return None
+        pause_s = POLL_S if self._begun_s else self._pause_s
+        self._pause_s = next_pause_s(pause_s, POLL_S, PAUSE_MAX_S)
+        if not self._keys:
+            return pause_s if self._untold else PAUSE_MAX_S if self._turns else None
+        reread_s = max(0.0, self._reread_s - now_s)
+        return min(pause_s, reread_s) if self._untold else reread_s
+
+    def _to_ask(self, now_s: float) -> list[TakenJob]:
+        """Return the new jobs, plus prefetched jobs after a notification, or periodically in case one was lost."""
+        asked = [token for token in self._waiting if token not in self._keys and token not in self._turns]
+        if now_s >= self._reread_s:
+            self._reread_s = now_s + PAUSE_MAX_S
+            asked += self._keys.prefetched
+        return [self._waiting[token].job for token in islice(asked, _PART)]
+
+    def _notified(self) -> None:
+        """Handle a notification, on the listener thread. A pool without prefetched jobs makes no store call."""
+        self._reread_s = -math.inf
+        if self._keys or self._busy:
+            self._wake()
+
+    def _call(self, asked: Sequence[TakenJob], started: Sequence[Held], overdue: Container[Token]) -> None:
+        """Call the store, on the I/O thread. A permit is lost with a lost reply, and its job is readmitted."""
+        try:
+            if started:
+                tell_started(self._store, started)
+            leave = take_permits(self._store, asked, overdue)
+        except QueueError as error:
+            self._answer(StartsAnswered(error=str(error)))
+            return
+        self._answer(StartsAnswered(
+            tuple(leave.free), tuple(leave.counted), tuple(leave.refused), tuple(run.token for run in started),
+            holders=tuple(leave.holders), successors=tuple(leave.prefetched), serial=tuple(leave.serial)))
+
+    def answered(self, message: StartsAnswered, now_s: float) -> tuple[list[AssignedRange], list[TakenJob]]:
+        """Process the store's reply. Return the jobs that may start, in arrival order, and the refused ones."""
+        self._busy, self._pause_s = False, POLL_S
+        self._again_s = now_s + PAUSE_MAX_S if message.error else -math.inf
+        for token in message.told:
+            self._untold.pop(token, None)
+        counted = {token: version for token, version in message.counted if token in self._waiting}
+        self._untold |= counted
+        self._record_keys(message, now_s)
+        may = {*message.free, *counted}
+        return (self.withdraw([token for token in self._waiting if token in may]),
+                [assigned.job for assigned in self.withdraw(message.refused)])
+
+    def _record_keys(self, message: StartsAnswered, now_s: float) -> None:
+        """Record the keys of jobs that still wait. The others have since taken over a key or been released."""
+        for token, key in message.holders:
+            if token in self._waiting:
+                self._keys.holds(token, key)
+        for token, key in message.successors:
+            if token in self._waiting:
+                self._keys.follows(token, key, now_s)
+        for token, key, follows in message.serial:
+            if token in self._waiting:
+                self._turns.add(self._waiting[token].job.held, key, follows, now_s)
+        if self._keys and self._subscription is None:  # most pools never have one
+            self._subscription = self._store.listen(PREFETCH_TOPIC, self._notified)
+            self._reread_s = -math.inf
+
+    def completed(self, runs: Iterable[Held]) -> list[AssignedRange]:
+        """Hand over these runs' keys, and return the prefetched jobs to start. Call before queuing their outcomes."""
+        handovers = [Handover(run, self._waiting[taker].job.held) for run in runs
+                     if (taker := self._keys.completed(run.token)) is not None]
+        self._handovers += handovers
+        return self.withdraw([one.taker.token for one in handovers])
+
+    def confirmed(self, batch: Iterable[Outcome | Completed], stale: Container[Held]) -> list[AssignedRange]:
+        """Return the followers that have their serial key's turn, now that the store has taken these outcomes."""
+        return self.withdraw([taker for end in batch if not isinstance(end, Completed)
+                              and end.kind is OutcomeKind.COMPLETED and end.held not in stale
+                              and (taker := self._turns.completed(end.held.token)) is not None])
+
+    def tell_handovers(self) -> None:
+        """Store the handovers, on the I/O thread, before any outcome. If the store raises, the next call retries."""
+        handovers = [self._handovers[at] for at in range(len(self._handovers))]
+        hand_over(self._store, handovers)
+        for _ in handovers:
+            self._handovers.popleft()
+
+    def ended(self, end: RunEnd, job: TakenJob, io: IoThread) -> None:
+        """Return the permit of a run that never started. The same thread sends its outcome afterwards."""
+        version = self._untold.pop(end.token, ABSENT)
+        if version != ABSENT and end.kind in {EndKind.NOT_STARTED, EndKind.UNKNOWN_JOB}:
+            io.run(lambda: self._give_back(job.id, version))
+
+    def _give_back(self, job_id: str, version: int) -> None:
+        with suppress(QueueError):  # the job is then readmitted, and sending its outcome logs the outage
+            return_permit(self._store, job_id, version)
+
+    def withdraw(self, tokens: Iterable[Token] | None = None) -> list[AssignedRange]:
+        """Remove and return the jobs among `tokens` (default: all) that still await a permit."""
+        found = [token for token in (self._waiting if tokens is None else tokens) if token in self._waiting]
+        for token in found:
+            self._keys.waits_no_more(token)
+            self._turns.waits_no_more(token)
+        return [self._waiting.pop(token) for token in found]
+
+    def drop(self) -> None:
+        """Discard the state of an ended session. A call in flight still gets its reply."""
+        self._waiting.clear()
+        self._untold.clear()
+        self._keys = PoolKeys()
+        self._turns = PoolTurns()
+
+    def close(self) -> None:
+        """Discard all waiting jobs and unsubscribe."""
+        self.drop()
+        if self._subscription is not None:
+            self._subscription.close()

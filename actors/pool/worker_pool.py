@@ -1,0 +1,156 @@
+"""A Worker's pool: the jobs that it holds, and its capacity for more."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from callboard.actors.admin.minute_stats import PoolMinutes, to_next_minute_s
+from callboard.actors.framework.base import HEARTBEAT, Actor, Component, handles
+from callboard.actors.pool.completions import PoolState
+from callboard.actors.pool.outbox import Outbox
+from callboard.actors.pool.start_permits import StartPermits
+from callboard.core.execution.held_jobs import HeldJobs
+from callboard.core.execution.outcome import QueueDefaults
+from callboard.core.execution.prefetch import SUPPLY_MAX_S, Supply
+from callboard.core.execution.runs import SLOTS_MAX
+from callboard.core.execution.slots import order_for
+from callboard.core.messages import Adjust, DesiredChanged, MinuteDue, PoolChanged, ReadinessChanged, StartsDue
+from callboard.core.records import AssignedRange, PoolReport, SessionId, TakenJob, Token
+
+if TYPE_CHECKING:
+
+    from callboard.actors.framework.io_thread import IoThread
+    from callboard.core.config import PoolConfig
+
+
+class WorkerPool:
+    """The state that a Worker shares with its components: the jobs, the session and the routes to the store."""
+
+    def __init__(self, actor: Actor, pool: PoolConfig) -> None:
+        """Start without jobs, session or threads."""
+        name, parts = actor.name, actor.parts
+        self.config = pool
+        self.queues = tuple(share.queue for share in pool.queues)
+        self.executor = parts.host.executor(pool.name, pool.slots)
+        self.session: SessionId | None = None
+        self.held = HeldJobs()
+        self.begun: dict[Token, TakenJob] = {}  # started by the listener thread; the actor moves them to `held`
+        self.io: IoThread | None = None
+        self.life_io: IoThread | None = None  # for start marks and progress, which must delay no fetch or outcome
+        self.starts = StartPermits(parts.store, self.executor, actor.tell_self, actor.callback_for(name, StartsDue()))
+        self.outbox = Outbox(parts.store, actor.tell_self, parts.draw, self.starts.tell_handovers, self.held.get)
+        self.minutes = PoolMinutes(parts, name, pool.name, self.held)
+        self.take_error = ""
+        self.stopping = False
+
+    def meet(self) -> bool:
+        """Move directly dispatched jobs to `held` before their ends are processed. Return whether there were any."""
+        begun = list(self.begun)
+        for token in begun:
+            self.held.add(AssignedRange.of(self.begun[token]))
+            del self.begun[token]  # last, so that `JobReports` always finds it in one of the two
+        return bool(begun)
+
+    def busy(self) -> int:
+        """Count the jobs that have or await a slot. The store also counts prefetched jobs and unconfirmed outcomes."""
+        return len(self.held) - len(self.outbox) - self.starts.prefetched
+
+    def flush(self) -> None:
+        """Send the next batch of outcomes, unless one is in flight."""
+        self.outbox.flush(self.session, self.io)
+
+
+class PoolCapacity(Component):
+    """A pool's slots and default timeout, its load, and the capacity that it reports to the leader."""
+
+    def __init__(self, actor: Actor, pool: WorkerPool) -> None:
+        """Start with the configured slots."""
+        super().__init__(actor)
+        self._pool = pool
+        self.defaults = QueueDefaults(pool.config.max_attempts, pool.config.timeout_s, pool.config.backoff)
+        self.slots = pool.config.slots
+        self._reported: PoolReport | None = None
+        self.supply = Supply()
+        self.ended = 0
+
+    def sample_load(self) -> None:
+        """Record the number of busy slots, for prefetching and statistics."""
+        busy, now_s = self._pool.busy(), self.now()
+        self.supply.see(busy, self.slots, now_s)
+        self._pool.minutes.see(min(busy, self.slots), now_s)
+
+    def stocked(self) -> bool:
+        """Return whether the prefetch buffer is over half full, so that the leader need not refill after each job."""
+        ahead = 0 if self._reported is None else self._reported.capacity - self.slots
+        return 2 * (self._pool.busy() - self.slots) > ahead > 0
+
+    def arrived(self) -> None:
+        """Adjust the prefetching after fetched jobs were submitted."""
+        asked = self._reported.capacity if self._reported is not None else 0
+        held = len(self._pool.held) - self._pool.starts.prefetched
+        self.supply.arrived(full=2 * held >= asked)  # half, as some ended while these were in flight
+        self.sample_load()
+
+    def release_stuck(self) -> None:
+        """Report the capacity, and release the prefetched jobs if they wait too long."""
+        ready = self._pool.executor.readiness().ready
+        stuck = self.supply.stuck(self.ended, self._pool.busy(), ready, self._pool.executor.capacity(SUPPLY_MAX_S))
+        self.report(force=stuck)
+        if stuck:  # prefetched jobs wait behind long ones or for a process, and other nodes may have slots
+            self._pool.executor.recall()
+
+    @handles(ReadinessChanged)
+    def readiness_changed(self, _message: ReadinessChanged) -> None:
+        """Offer the slots that have a worker process now."""
+        self.report(force=True)
+
+    @handles(MinuteDue)
+    def minute_due(self, _message: MinuteDue) -> None:
+        """Store the statistics of the past minute."""
+        self.later(to_next_minute_s(self.parts.clock), MinuteDue())
+        self._pool.minutes.end(self.slots, self._pool.life_io)
+
+    @handles(DesiredChanged)
+    def desired_changed(self, message: DesiredChanged) -> None:
+        """Apply the latest scale command for any of this pool's queues."""
+        order = order_for(message.desired, self._pool.queues, self.parts.config.node)
+        ordered = self._pool.config.slots if order is None else order.slots
+        slots = min(max(ordered, 0), SLOTS_MAX)  # stored values may be out of range
+        if slots != self.slots and not self._pool.stopping:
+            self._resize(slots)
+
+    def _resize(self, slots: int) -> None:
+        self.emit("worker.scaled", pool=self._pool.config.name, slots=slots, before=self.slots)
+        self.slots = slots
+        self._pool.executor.resize(slots)
+        self.report(force=True)
+
+    @handles(Adjust)
+    def adjust(self, message: Adjust) -> None:
+        """Change the slots or the timeout for the node's lifetime, at its owner's request."""
+        pool = self._pool
+        pool.config = self.parts.adjusted[self.name] = pool.config.adjusted(message.slots, message.timeout_s)
+        if message.slots is not None and not pool.stopping:
+            self._resize(message.slots)
+        if message.timeout_s is not None:
+            self.defaults = self.defaults._replace(timeout_s=message.timeout_s)
+            pool.executor.set_timeout(message.timeout_s)
+            self.emit("worker.timeout_set", pool=pool.config.name, timeout_s=message.timeout_s)
+
+    def report(self, *, force: bool = False) -> None:
+        """Report to the leader if the slots have changed, or the capacity by more than a quarter."""
+        pool = self._pool
+        ahead_s = self.supply.wanted_s(shares_commits=self.parts.shares_commits())
+        capacity = 0 if pool.stopping else pool.executor.capacity(ahead_s)
+        slots = 0 if pool.stopping else self.slots  # so the store knows, even if the node is killed mid-stop
+        last = self._reported
+        if not force and last is not None and last.slots == slots and _near(last.capacity, capacity):
+            return
+        report = PoolReport(pool.config.name, pool.config.queues, slots, capacity)
+        self._reported = report
+        self.parts.pools[self.name] = PoolState(report, pool.executor, pool.config.name)
+        self.tell(HEARTBEAT, PoolChanged(report))
+
+
+def _near(before: int, now: int) -> bool:
+    return before * 3 <= now * 4 and now * 3 <= before * 4

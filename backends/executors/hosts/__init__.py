@@ -1,0 +1,1 @@
+"""How worker processes are started and ended: by a fork server, or by spawning them."""

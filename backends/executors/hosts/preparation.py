@@ -1,0 +1,64 @@
+"""Preparation of the app, which is the same in the fork server and in every spawned worker process."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from callboard.backends import job_secrets
+from callboard.backends.executors.app import import_app, import_django_urls
+from callboard.backends.executors.hosts.lifecycle_hooks import start_node
+from callboard.backends.executors.runs.aio import AsyncRunner, load_asyncio
+from callboard.backends.executors.runs.job_runner import in_a_line
+from callboard.backends.interpreter import patches
+from callboard.backends.interpreter.process_state import surroundings
+from callboard.backends.interpreter.thread_interrupt import watch_sleep
+from callboard.core.definitions.annotations import has_own_type
+from callboard.core.registry import registry
+from callboard.core.workflows.event_job import event_job
+
+if TYPE_CHECKING:
+    from callboard.backends.executors.worker_process.output import Output
+
+
+class AppSource(NamedTuple):
+    """The app's modules, further folders to find them in, and the secrets that its environment hides."""
+
+    modules: list[str]
+    path: list[str]
+    secrets: dict[str, list[str]]
+    disabled_patches: list[str]
+
+
+class PreparedApp(NamedTuple):
+    """The specs of the app's jobs as plain data, and warnings for the node's log."""
+
+    specs: list[dict[str, Any]]
+    warnings: list[str]
+
+
+def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> PreparedApp:
+    """Import the app and run its on_node_start hooks. Raises what the import raises, or HookFailed.
+
+    `is_first` says that no other process of this node has done so.
+    """
+    job_secrets.keep(source.secrets)
+    patches.configure(source.disabled_patches)
+    surroundings.watch()
+    watch_sleep()
+    output.install()
+    import_app(source.modules, source.path)
+    surroundings.watch_loaded()
+    warnings = start_node(AsyncRunner().run, is_first=is_first)
+    error = import_django_urls()  # after the hooks, one of which may set Django up
+    if error is not None and is_first:
+        warnings.append(f"Django's URLs can't be imported, so tasks that only they import are unknown: "
+                        f"{in_a_line(error)}")
+    load_asyncio(registry)
+    surroundings.watch_loaded()
+    specs = registry.specs()
+    event_job()  # after the specs, as it is not one of the app's jobs
+    if any(has_own_type(kind) for spec in specs for kind in spec.types.values()):
+        import_module("callboard.core.definitions.typed_values")  # else each child does, in its first job's time
+    return PreparedApp([asdict(spec) for spec in specs], warnings)

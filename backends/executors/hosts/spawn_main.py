@@ -1,0 +1,93 @@
+"""A spawned child, which imports the app, reports the result, and then waits for its settings."""
+
+from __future__ import annotations
+
+import _thread
+import os
+import threading
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from callboard.backends.executors.hosts.preparation import AppSource, prepare_app
+from callboard.backends.executors.runs.job_runner import describe
+from callboard.backends.executors.shared_memory import SharedState, let_go
+from callboard.backends.executors.stop_signal import NodeStopSignal
+from callboard.backends.executors.wire import INTERRUPTS, STOPS, FrameReader, FromTemplate, body_length, frame
+from callboard.backends.executors.worker_process.base import ChildSettings
+from callboard.backends.executors.worker_process.main import live
+from callboard.backends.executors.worker_process.output import Output
+from callboard.backends.interpreter.inherited_connections import Inherited
+from callboard.backends.system import SOFT_SIGNAL
+from callboard.backends.system.common import chunks, take_input
+from callboard.backends.system.families import end_own_family, take_socket
+from callboard.core.codec import FRAME_HEADER_BYTES
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable
+
+
+def _one_frame(take: Callable[[int], bytes]) -> list[Any]:
+    """Read exactly one frame, leaving later bytes for another reader."""
+    def exactly(count: int) -> bytes:
+        data = b""
+        while len(data) < count:
+            data += take(count - len(data)) or end_own_family()
+        return data
+
+    head = exactly(FRAME_HEADER_BYTES)
+    (found,) = FrameReader().feed(head + exactly(body_length(head)))
+    return found
+
+
+def _live_with(life: int, sign: NodeStopSignal) -> None:
+    """Handle the node's control bytes on standard input, and exit as soon as the node does."""
+    for encoded in chunks(life):
+        if STOPS in encoded:
+            sign.show()
+        if INTERRUPTS in encoded:
+            _thread.interrupt_main(SOFT_SIGNAL)  # type: ignore[arg-type]  # any number will do
+    end_own_family()
+
+
+def _prepare(sock: socket.socket, source: AppSource, output: Output, *, is_first: bool) -> None:
+    """Prepare the app, and report the result to the node."""
+    try:
+        app = prepare_app(source, output, is_first=is_first)
+    except BaseException as error:  # noqa: BLE001 - sys.exit at import is a failure to import like any other
+        sock.sendall(frame(FromTemplate.FAILED, list(describe(error))))
+        os._exit(1)
+    for text in app.warnings:
+        sock.sendall(frame(FromTemplate.LOG, "template.warning", {"text": text}))
+    sock.sendall(frame(FromTemplate.READY, app.specs))
+
+
+def _settings(sock: socket.socket) -> ChildSettings:
+    """Wait until this process is wanted as a child."""
+    def take(count: int) -> bytes:
+        try:
+            return sock.recv(count)
+        except OSError:
+            return b""
+
+    _, _ident, settings = _one_frame(take)
+    return ChildSettings(*settings)
+
+
+def main() -> None:
+    """Read the startup parameters from standard input, and run as a child."""
+    life = take_input()  # it closes when the node exits
+    _, source, is_first, (inherited_sock, place) = _one_frame(partial(os.read, life))
+    sign = NodeStopSignal()
+    threading.Thread(target=_live_with, args=(life, sign), name="callboard-life", daemon=True).start()
+    sock = take_socket(inherited_sock)
+    sock.settimeout(None)
+    memory = SharedState(place)
+    let_go(place)
+    output = Output()
+    _prepare(sock, AppSource(*source), output, is_first=is_first)
+    live(sock, memory, sign, _settings(sock), output, Inherited())
+
+
+if __name__ == "__main__":
+    main()

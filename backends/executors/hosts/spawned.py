@@ -1,0 +1,47 @@
+"""A child that the fork server spawns instead of forking it, on Linux."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+
+from callboard.backends.executors.hosts import linux
+from callboard.backends.executors.hosts.forked import run_child
+from callboard.backends.executors.hosts.lifecycle_hooks import why_not_imported
+from callboard.backends.executors.hosts.preparation import AppSource, prepare_app
+from callboard.backends.executors.runs.job_runner import describe
+from callboard.backends.executors.wire import FrameReader, FromChild, frame
+from callboard.backends.executors.worker_process.base import NOT_STARTED, ChildSettings
+from callboard.backends.executors.worker_process.output import Output
+from callboard.backends.interpreter.inherited_connections import Inherited
+
+
+def main() -> None:
+    """Read the settings from standard input, prepare the app, and run as a child."""
+    ((_, source, ident, settings, fds, template),) = FrameReader().feed(sys.stdin.buffer.read())
+    linux.die_with_parent(template, signal.SIGKILL)
+    null = os.open(os.devnull, os.O_RDONLY)
+    os.dup2(null, 0)
+    os.close(null)
+    for fd in fds:
+        os.set_inheritable(fd, False)  # noqa: FBT003 - the system's function takes it so
+    linux.mark(ident)  # marks what the import starts; run_child repeats it, as the import may rename this process
+    output = Output()
+    try:
+        app = prepare_app(AppSource(*source), output, is_first=False)
+    except BaseException as error:  # noqa: BLE001 - sys.exit at import is a failure to import like any other
+        _log_event(fds[0], "child.import_failed", reason=why_not_imported(*describe(error)))
+        os._exit(NOT_STARTED)
+    for text in app.warnings:
+        _log_event(fds[0], "template.warning", text=text)
+    run_child(fds, ident, ChildSettings(*settings), output, template, Inherited())
+
+
+def _log_event(sock_fd: int, event: str, **fields: str) -> None:
+    with os.fdopen(sock_fd, "wb", closefd=False) as sock:
+        sock.write(frame(FromChild.LOG, event, None, fields))
+
+
+if __name__ == "__main__":
+    main()

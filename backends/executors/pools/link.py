@@ -1,0 +1,180 @@
+"""The node's side of one child: its process, from the fork to the exit."""
+
+from __future__ import annotations
+
+import math
+import os
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.backends.executors.pools.process_socket import ChildSocket
+from callboard.backends.executors.pools.process_work import ChildWork
+from callboard.backends.executors.shared_memory import CELL_READS, CHECK, RING, SharedState
+from callboard.backends.executors.usage import UsageWatch
+from callboard.backends.executors.worker_process.raw_output import RawOutput
+from callboard.core.execution.prefetch import HELD_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.backends.executors.hosts.io_loop import IoLoop, Timer
+    from callboard.backends.executors.shared_memory import Barrier, ChildFiles
+    from callboard.core.ports import Clock
+
+_UNSKIPPED_MAX: Final = RING - HELD_MAX
+"""The number of revoked jobs, not yet skipped by the child, at which it gets no more."""
+
+
+class ChildPolls:
+    """The node's scheduled polls of one child.
+
+    Attributes:
+        poll_soon: A poll of it is scheduled.
+        relies: While it has more work, it leaves completions for that poll to find.
+        limit: The scheduled check of its time limits.
+        shortest_s: The shortest time limit among the jobs sent since it was last empty.
+    """
+
+    def __init__(self, memory: SharedState, barrier: Barrier) -> None:
+        """Start with no poll scheduled."""
+        self._memory = memory
+        self._barrier = barrier
+        self.poll_soon = False
+        self.relies = False
+        self.limit: Timer | None = None
+        self.shortest_s = math.inf
+        self._cell_reads = CELL_READS if barrier.cross() else 1  # without a barrier a cell may be read too early
+
+    def rely(self, *, on_polls: bool) -> None:
+        """Allow or forbid the child to leave completions for a later poll to find.
+
+        A poll after forbidding it finds all unreported completions. Without a memory barrier, the time between the two
+        ensures that: it is longer than any write takes to become visible.
+        """
+        if on_polls != self.relies:
+            self.relies = on_polls
+            self._memory.words[CHECK] = self._cell_reads if on_polls else 0
+            if not on_polls:
+                self._barrier.cross()
+
+    def forget_limit(self) -> None:
+        """Cancel an idle child's time-limit check, as its next job's limit is not known yet."""
+        self.shortest_s = math.inf
+        if self.limit is not None:
+            self.limit.cancel()
+            self.limit = None
+
+
+@dataclass(slots=True)
+class ResidentMemory:
+    """A child's memory when it became ready, which a replacement would need too, and at the last reading."""
+
+    initial_bytes: int = 0
+    last_bytes: int = 0
+    read_at_s: float = 0.0
+
+
+@dataclass(slots=True)
+class ChildStart:
+    """A child's way to being ready.
+
+    Attributes:
+        slot: Its slot's number, with the process executor.
+        awaits_slot: It waits with its hooks until the child that it replaces has exited.
+        error: Why it failed to start, if known.
+    """
+
+    slot: int | None = None
+    since_s: float = 0.0
+    awaits_slot: bool = False
+    error: str = ""
+
+
+class ChildLink:
+    """One child. The pool's lock guards its jobs, and its descriptors belong to the I/O thread.
+
+    Attributes:
+        pid: 0 until it is forked.
+        ready: It has reported that it is ready.
+        draining: It gets no more jobs, and exits once it is empty.
+        ending: It was asked to exit.
+        standby_for: The child that it replaces. It gets no jobs until that one is empty.
+        given_up: One of its jobs can't be stopped, so it is killed when the others have ended.
+        last_ends: Once it is retiring, the outcomes that are held back until it has ended with its programs.
+        exiting: Its process has exited, and its descendants are being searched for.
+        dead: Its process has exited, and its jobs have been handled.
+    """
+
+    def __init__(self, ident: int, slots: int, io_loop: IoLoop, barrier: Barrier, files: ChildFiles) -> None:
+        """Take over the child's socket, shared memory and pipes."""
+        self.ident = ident
+        self.pid = 0
+        self.pidfd = -1
+        self.start = ChildStart()
+        self.ready = False
+        self.draining = False
+        self.ending = False
+        self.exiting = False
+        self.dead = False
+        self.recycle = False
+        self.standby_for: ChildLink | None = None
+        self.killed_for = ""
+        self.given_up = False
+        self.last_ends: list[list[Any]] | None = None
+        self.outputs: list[RawOutput] = []
+        self._io_loop = io_loop
+        self.memory, self.child_fds = files.memory, files.child_fds
+        self.socket = ChildSocket(files.sock, io_loop)
+        self.work = ChildWork(slots, self.socket, files.memory, barrier)
+        self.polls = ChildPolls(files.memory, barrier)
+        self.usage = UsageWatch(files.memory)
+        self.rss = ResidentMemory()
+        self._child_sock = files.child_sock
+        self._pipes = {"stdout": files.stdout, "stderr": files.stderr}
+
+    def read_output(
+        self, clock: Clock, lines_per_s: int, line_max: int, tell: Callable[[str, list[str], int], None],
+    ) -> None:
+        """Begin to read the child's descriptors 1 and 2."""
+        for name, fd in self._pipes.items():
+            def on_output(lines: list[str], dropped: int, stream: str = name) -> None:
+                tell(stream, lines, dropped)
+
+            output = RawOutput(fd, self._io_loop, clock, lines_per_s, line_max, on_output)
+            output.start()
+            self.outputs.append(output)
+        self._pipes = {}
+
+    def close_child_fds(self) -> None:
+        """Close our copies of the child's descriptors, now that it has its own. Idempotent."""
+        if self._child_sock is not None:
+            self._child_sock.close()
+            for fd in self.child_fds[1:]:
+                os.close(fd)
+            self._child_sock = None
+
+    def close(self) -> None:
+        """Drain the pipes, and release all resources."""
+        self.close_child_fds()
+        self.polls.forget_limit()
+        self.socket.close()
+        for output in self.outputs:
+            output.close()
+        for fd in self._pipes.values():
+            os.close(fd)
+        self._pipes = {}
+        if self.pidfd >= 0:
+            self._io_loop.watch(self.pidfd, None)
+            os.close(self.pidfd)
+            self.pidfd = -1
+        self.memory.close()
+
+    @property
+    def takes(self) -> bool:
+        """Return True if it may be given jobs."""
+        closed = self.draining or self.work.alone or self.dead or self.killed_for or self.standby_for is not None
+        return self.ready and not closed and self.work.unskipped < _UNSKIPPED_MAX
+
+    def set_lease(self, deadline_ns: int) -> None:
+        """See Executor.set_lease."""
+        self.memory.words[0] = deadline_ns

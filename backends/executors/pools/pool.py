@@ -1,0 +1,193 @@
+"""One pool: an Executor over the children that a TemplateHost forks."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from callboard.backends.executors.pools.pool_context import PoolContext
+from callboard.backends.executors.pools.processes import Children
+from callboard.backends.executors.pools.watchdog import Watchdog
+from callboard.backends.system import NS
+from callboard.core.checks import seconds, whole
+from callboard.core.execution.prefetch import AHEAD_MAX_S
+from callboard.core.execution.runs import SLOTS_MAX, RunningJob
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from callboard.backends.executors.pools.link import ChildLink
+    from callboard.backends.executors.pools.pool_context import ForkingHost
+    from callboard.core.execution.readiness import Readiness
+    from callboard.core.ports import ExecutorEvents
+    from callboard.core.records import AssignedRange, Token
+
+_NEVER_S: Final = 4e9  # more than a century, and its ns fit into 64 bits
+
+
+class ChildPool:
+    """`callboard.core.ports.Executor`.
+
+    Made by `TemplateHost.executor`. Until the first `set_lease` no lease has been granted, so jobs come back as
+    NOT_STARTED. `stop` and `abandon` wait, so they must not be called from the events' callbacks.
+    """
+
+    def __init__(self, host: ForkingHost, name: str, slots: int) -> None:
+        """Create the pool without forking anything."""
+        self.host = host
+        self.name = name
+        self._context = context = PoolContext(host, self._poll)
+        self.lock, self.jobs = context.lock, context.jobs
+        self.children = Children(context, whole(slots, "slots", 0, SLOTS_MAX))
+        self.watch = Watchdog(context, self.children)
+
+    def _poll(self, links: Sequence[ChildLink]) -> None:
+        self.watch.poll(links)
+
+    # The contract, from any thread ------------------------------------------------------------------------------------
+
+    def start(self, events: ExecutorEvents) -> None:
+        """See Executor."""
+        self._context.events = events
+        self.host.io_loop.call(self.host.announce)
+        self.host.io_loop.call(self.children.tend)
+
+    @property
+    def started(self) -> bool:
+        """True once `start` has set the receiver of events."""
+        return self._context.events is not None
+
+    def submit(self, ranges: Sequence[AssignedRange]) -> None:
+        """See Executor. A single job for an idle child is written to its socket from the calling thread."""
+        with self.lock:
+            if len(ranges) == 1 and (given := self.jobs.give_single(ranges[0], self._context.links)) is not None:
+                self._context.given(*given)
+            else:
+                self.jobs.accept(ranges)
+                self._context.place()
+            untold = self.jobs.completed or self.jobs.others
+        if untold:
+            self.host.io_loop.call(self._context.deliver)
+
+    def capacity(self, ahead_s: float = AHEAD_MAX_S) -> int:
+        """See Executor; 0 while nothing can be started."""
+        with self.lock:
+            slots = self.children.able
+            if self.jobs.holding or not slots:
+                return 0
+            children = len(self.children.links) and min(self.children.wanted, slots)
+            return slots + self.jobs.expectations.room(children, slots, ahead_s)
+
+    def readiness(self) -> Readiness:
+        """See Executor."""
+        with self.lock:
+            return self.children.starts.ready.readiness(self.children.slots, self.host.clock.boot_s())
+
+    def recall(self) -> None:
+        """See Executor."""
+        with self.lock:
+            self.jobs.recall(self.children.links)
+        self.host.io_loop.call(self._context.deliver)
+
+    def withdraw(self, tokens: frozenset[Token]) -> None:
+        """See Executor."""
+        with self.lock:
+            self.jobs.withdraw(tokens, self.children.links)
+            self._context.place()
+        self.host.io_loop.call(self.children.tend)
+        self.host.io_loop.call(self._context.deliver)
+
+    def resize(self, slots: int) -> None:
+        """See Executor. Raises InvalidArgument beyond 1,000."""
+        with self.lock:
+            self.children.slots = whole(slots, "slots", 0, SLOTS_MAX)
+        self.host.io_loop.call(self.children.tend)
+
+    def set_timeout(self, timeout_s: float) -> None:
+        """Set the default time limit for jobs that are sent to children from now on."""
+        with self.lock:
+            self.jobs.timeout_s = seconds(timeout_s, "timeout", above_zero=True)
+
+    def set_lease(self, deadline_boot_s: float) -> None:
+        """See Executor."""
+        with self.lock:
+            self._context.lease_ns = lease_ns = max(0, int(min(deadline_boot_s, _NEVER_S) * NS))
+            for link in self.children.links:
+                link.set_lease(lease_ns)
+
+    def cancel(self, token: Token) -> None:
+        """See Executor. In a child with several slots the job is first asked to stop, as for an overrun."""
+        with self.lock:
+            found = self.jobs.cancel_waiting(token) or self.watch.cancel(token)
+        if found:
+            self.host.io_loop.call(self._context.deliver)
+
+    def admit(self, tokens: Sequence[Token], refused: Sequence[Token] = ()) -> None:
+        """See Executor."""
+        with self.lock:
+            for link, timeout_s in self.jobs.admit(tokens, refused, self.children.links):
+                self._context.given(link, timeout_s)
+                if link.work.kept.suspect is not None:
+                    self.watch.suspect(link, link.work.kept.suspect)
+            if refused:
+                self.host.io_loop.call(self.children.tend)
+        if refused:
+            self.host.io_loop.call(self._context.deliver)
+
+    def running(self) -> tuple[RunningJob, ...]:
+        """See Executor."""
+        with self.lock:
+            return tuple(
+                RunningJob(job.token, job.id, job.name, link.pid, start_s, entry.number in begun)
+                for link in self.children.links if not link.dead
+                for begun in (link.work.begun(),)
+                for entry, start_s in link.work.runs() for job in (entry.job,)
+            )
+
+    def abandon(self) -> int:
+        """See Executor."""
+        self._refuse_in_io_loop("abandon")
+        with self.lock:
+            dropped = self.jobs.drop()
+            doomed = list(self.children.links)
+            for link in doomed:
+                dropped += link.work.drop()
+                self.children.kill(link, "abandon")
+            self.lock.wait_for(lambda: all(link.dead for link in doomed))
+        return dropped
+
+    def hold(self) -> None:
+        """See Executor."""
+        self.host.show_stopping()
+        self._hold()
+
+    def _hold(self) -> None:
+        with self.lock:
+            self.jobs.hold(self.children.links)
+        self.host.io_loop.call(self._context.deliver)
+
+    def stop(self, deadline_boot_s: float) -> None:
+        """See Executor."""
+        self._refuse_in_io_loop("stop")
+        self._hold()
+        with self.lock:
+            self.children.stopping = True
+            self.host.io_loop.call(self.children.tend)
+            left_s = max(deadline_boot_s - self.host.clock.boot_s(), 0.0)
+            self.lock.wait_for(lambda: not self.children.links, left_s)
+            for link in self.children.links:
+                self.children.kill(link, "stop")
+            self.lock.wait_for(lambda: not self.children.links)
+            self.host.io_loop.call(self._context.deliver)
+            self.lock.wait_for(lambda: self._context.all_delivered)
+        self.host.forget(self)
+
+    def tell(self, events: Iterable[tuple[str, Mapping[str, str | float]]]) -> None:
+        """Deliver host-wide events. Runs in the I/O thread."""
+        with self.lock:
+            for event, fields in events:
+                self._context.log_event(event, None, None, **fields)
+        self._context.deliver()
+
+    def _refuse_in_io_loop(self, what: str) -> None:
+        if self.host.io_loop.here:
+            raise RuntimeError(f"{what}() waits for the thread that it was called from")

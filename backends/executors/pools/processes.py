@@ -1,0 +1,522 @@
+"""A pool's worker processes: as many as its slots need, replaced when they die, age or are abandoned."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from callboard.backends.executors.options import MIB
+from callboard.backends.executors.pools.pool_jobs import how_it_ended
+from callboard.backends.executors.pools.process_memory import MemoryWatch
+from callboard.backends.executors.pools.process_starts import ChildStarts
+from callboard.backends.executors.shared_memory import BLOCKER, RECEIVED
+from callboard.backends.executors.wire import FromChild, ToChild, frame
+from callboard.backends.executors.worker_process.base import ChildSettings
+from callboard.backends.executors.worker_process.program_output import new_marker, owner_in
+from callboard.backends.system import SOFT_SIGNAL, used_bytes
+from callboard.core.definitions.retry import backoff
+from callboard.core.errors import CodecError
+from callboard.core.execution.runs import ChildEvent, EndKind
+from callboard.core.records import Backoff, Token
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from callboard.backends.executors.hosts.io_loop import Timer
+    from callboard.backends.executors.pools.link import ChildLink
+    from callboard.backends.executors.pools.pool_context import PoolContext
+
+_END_GRACE_S: Final = 5.0
+"""Seconds after which a child that was asked to exit, or whose socket closed, is killed."""
+_CRASH_BASE_S: Final = 0.05
+_CRASH_MAX_S: Final = 5.0
+_GIVEN_UP_MAX: Final = 4
+"""The maximum number of abandoned children that wait for their other jobs to end before they are killed."""
+_RESPONSE_S: Final = 2.0
+"""Seconds within which a responsive child acknowledges that it is being given up."""
+_INTERRUPTED_S: Final = 0.5
+"""A job that blocks its event loop ends within this time once it was interrupted, or its child is killed."""
+_STOP_ACK_S: Final = 1.0
+"""Seconds within which the node gets a service-wide stop signal that has already killed a child."""
+_RSS_EVERY_S: Final = 1.0
+_FEW_JOBS: Final = 100
+_TEXT_MAX: Final = 40_000  # a line of 8,192 bytes, each of them escaped
+_FROM_CHILDREN: Final = frozenset({
+    "child.import_failed", "template.warning",
+    "child.hook_failed", "job.hook_failed", "job.left_behind", "job.output", "job.output_dropped", "job.progress",
+    "job.result_lost", "job.retry_after_failed", "job.step_failed", "job.usage", "job.warning",
+})
+
+
+class Children:
+    """A pool's worker processes. Use with the pool's lock and, except for `wanted` and `able`, in the I/O thread.
+
+    Attributes:
+        links: All children, including dead ones whose jobs are not yet handled.
+        slots: The number of concurrent jobs.
+        stopping: No more children are created.
+    """
+
+    def __init__(self, context: PoolContext, slots: int) -> None:
+        """Start with no children."""
+        self._context = context
+        self._single = context.host.kind != "process"
+        self.links = context.links
+        self.slots = slots
+        self.stopping = False
+        self.starts = ChildStarts(context, self.kill)
+        self._memory: dict[ChildLink, MemoryWatch] = {}
+        self._crashes = 0
+        self._fork_after_s = 0.0
+        self._retry: Timer | None = None
+        self._refusal = ""
+
+    @property
+    def wanted(self) -> int:
+        """The number of children that the slots need."""
+        return 0 if self.stopping else min(self.slots, 1) if self._single else self.slots
+
+    @property
+    def able(self) -> int:
+        """The number of slots that may be given jobs."""
+        return 0 if self.stopping else min(self.slots, self.starts.ready.count)
+
+    def tick(self) -> None:
+        """Check what changes with time alone."""
+        with self._context.lock:
+            now_s = self._context.host.clock.boot_s()
+            for watch in self._memory.values():
+                watch.tick(now_s)
+            self.starts.check()
+            self.starts.count(self.slots)
+
+    def tend(self) -> None:
+        """Make, drain and end children, so that there are as many as wanted."""
+        context = self._context
+        with context.lock:
+            if not context.host.up:
+                return
+            self._resize()
+            active = [link for link in self.links if _active(link)]
+            wanted = self.wanted
+            draining = [link for link in self.links if link.draining and not link.recycle]
+            for link in draining[: max(wanted - len(active), 0)]:
+                if not (link.ending or link.given_up or link.killed_for):
+                    link.draining = False
+                    active.append(link)
+            for link in sorted(active, key=_worth)[: max(len(active) - wanted, 0)]:
+                link.draining = True
+                context.jobs.accept_again(link.work.take_back())
+            for link in list(self.links):
+                self._end_if_empty(link)
+            self.starts.hand_over()
+            self._make(wanted - sum(1 for link in self.links if _active(link)))
+            self.starts.count(self.slots)
+            context.place()
+            context.lock.notify_all()
+
+    def _resize(self) -> None:
+        if not self._single or self.slots == 0:
+            return
+        for link in self.links:
+            if _active(link) and link.work.slots != self.slots:
+                link.work.resize(self.slots)
+
+    def _make(self, missing: int) -> None:
+        now_s = self._context.host.clock.boot_s()
+        old = [link for link in self.links if link.recycle and not link.draining and _active(link)]
+        covered = {id(link.standby_for) for link in self.links}
+        old = [link for link in old if id(link) not in covered][:1]
+        if self._refusal and not self._single:
+            for link in old:
+                self._retire(link)
+            old = []
+        free = [None] if self._single else self.starts.free_slots(self.slots)
+        vacancies = [*((slot, None) for slot in free[: max(missing, 0)]), *((link.start.slot, link) for link in old)]
+        if vacancies and now_s < self._fork_after_s:
+            self._tend_later()
+            return
+        if vacancies:
+            self._context.host.wake()
+        for slot, standby_for in vacancies[: 1 if self._refusal else None]:  # after a refusal, one at a time
+            if not self._context.host.may_fork:  # the template may have died at the last one
+                return
+            try:
+                link = self._context.host.new_link(self, self.slots if self._single else 1)
+            except OSError as error:
+                self._refused(str(error), standby_for)
+                self._back_off()
+                self._tend_later()
+                return
+            link.standby_for = standby_for
+            link.start.slot, link.start.since_s = slot, now_s
+            self._fork(link)
+
+    def _tend_later(self) -> None:
+        if self._retry is not None:
+            self._retry.cancel()
+        self._retry = self._context.host.io_loop.later(self._fork_after_s, self.tend)
+
+    def _retire(self, link: ChildLink) -> None:
+        """Drain a child before its replacement exists, to free resources for that."""
+        link.draining = True
+        self._end_if_empty(link)
+
+    def _refused(self, why: str, standby_for: ChildLink | None) -> None:
+        """Handle the system's refusal to create a child. It is retried indefinitely, and logged once."""
+        if standby_for is not None and not self._single:
+            self._retire(standby_for)
+        elif why != self._refusal and not any(link.draining for link in self.links):  # one that ends makes room
+            self._refusal = why
+            self.starts.ready.failed(f"the system refuses another process: {why}")
+            self._context.log_event("child.refused", None, reason=why[:300])
+            self._context.host.io_loop.call(self._context.deliver)
+
+    def _fork(self, link: ChildLink) -> None:
+        context = self._context
+        options = context.host.options
+        link.set_lease(context.lease_ns)
+        link.socket.reader = lambda: self._on_readable(link)
+        link.socket.writer = lambda: self._flush(link)
+        self.links.append(link)
+
+        def tell(stream: str, lines: list[str], dropped: int) -> None:
+            token, job = link.outputs[stream == "stderr"].owner if link.outputs else owner_in(b"")
+            for line in lines:
+                context.log_event("job.output", link, token, stream=stream, line=line, **job)
+            if dropped:
+                context.log_event("job.output_dropped", link, token, lines=dropped, **job)
+            context.host.io_loop.call(context.deliver)
+
+        link.read_output(context.host.clock, options.output_lines_per_s, options.output_line_max, tell)
+        marker = new_marker(link.memory)
+        for output in link.outputs:
+            output.marker = marker
+        settings = ChildSettings(context.host.kind, link.work.slots,
+                                 options.output_lines_per_s, options.output_line_max, self.starts.deadline_s(link),
+                                 link.start.slot, link.standby_for is not None and not self._single)
+        context.host.fork(link, settings)
+
+    def _flush(self, link: ChildLink) -> None:
+        with self._context.lock:
+            if not link.dead:
+                link.socket.flush()
+
+    # Events from the host ---------------------------------------------------------------------------------------------
+
+    def forked(self, link: ChildLink) -> None:
+        """Start watching a child that now has a pid."""
+        context = self._context
+        with context.lock:
+            link.socket.watch(reading=True)
+            if link.killed_for:
+                context.host.kill(link)
+
+    def exited(self, link: ChildLink, status: int | None, refusal: str = "") -> None:
+        """Handle a child that has exited with all its descendants, or that never started because of `refusal`."""
+        context = self._context
+        with context.lock:
+            if link.dead:
+                return
+            self._last_words(link)
+            for output in link.outputs:  # it may end with the report of a crash
+                output.close()
+            for span, _ in link.work.runs():
+                context.queue_event(link.usage.report(link.pid, span))
+            context.jobs.died(link, status, context.host.clock.boot_s())
+            self._settle_later()
+            link.dead = True
+            self.links.remove(link)
+            self._memory.pop(link, None)
+            link.close()
+            if refusal:
+                self._refused(refusal, link.standby_for)
+            else:
+                self._tell_end(link, status)
+                if not link.ready and (link.start.error or not (link.ending or link.killed_for)):
+                    self.starts.ready.failed(link.start.error or f"the last one {how_it_ended(status)}")
+            self._count_crash(link)
+            for other in self.links:
+                if other.standby_for is link:
+                    other.standby_for = None
+            self.tend()
+        context.deliver()
+
+    def _settle_later(self) -> None:
+        """Delay the outcomes of jobs that a node shutdown may have killed, until a shutdown would be known."""
+        context = self._context
+        doubted = tuple(context.jobs.doubted)
+
+        def settle() -> None:
+            with context.lock:
+                context.jobs.settle(doubted)
+            context.deliver()
+
+        if doubted:
+            context.host.io_loop.later(context.host.clock.boot_s() + _STOP_ACK_S, settle)
+
+    def _tell_end(self, link: ChildLink, status: int | None) -> None:
+        if link.killed_for:
+            return  # logged when it was killed
+        if not (link.ending or (link.recycle and status == 0)):  # a spoilt single-job child exits by itself
+            self._context.log_event("child.died", link, status=how_it_ended(status))
+        elif link.recycle:
+            self._context.log_event("child.recycled", link, jobs=link.work.ended, rss_mb=link.rss.last_bytes // MIB)
+        else:
+            self._context.log_event("child.ended", link, jobs=link.work.ended)
+
+    def _last_words(self, link: ChildLink) -> None:
+        """Process the frames left in a dead child's socket. No writer can remain, so this terminates."""
+        gone = False
+        try:
+            while not gone:
+                frames, gone = link.socket.read()
+                for kind, *rest in frames:
+                    self._obey(link, kind, rest)
+                gone = gone or not frames
+            for end in link.last_ends or ():
+                self._context.jobs.ended(link, end)
+        except CodecError as error:
+            self._context.log_event("child.killed", link, reason=f"protocol: {error}"[:300])
+
+    def _count_crash(self, link: ChildLink) -> None:
+        if link.work.ended:
+            self._crashes = 0
+            self._fork_after_s = 0.0  # its resources are free for a replacement
+        elif self._context.host.up and not (link.ending or link.killed_for):  # else it died of its template's death
+            self._back_off()
+
+    def _back_off(self) -> None:
+        self._crashes += 1
+        wait_s = backoff(Backoff(_CRASH_BASE_S, factor=2, cap_s=_CRASH_MAX_S), self._crashes + 1, draw=0.0)
+        self._fork_after_s = self._context.host.clock.boot_s() + wait_s
+
+    # Frames from children ---------------------------------------------------------------------------------------------
+
+    def _on_readable(self, link: ChildLink) -> None:
+        context = self._context
+        if link.dead:
+            return
+        with context.lock:
+            try:
+                frames, gone = link.socket.read()
+                for kind, *rest in frames:
+                    self._obey(link, kind, rest)
+            except CodecError as error:
+                self.kill(link, f"protocol: {error}")
+                gone = True
+            if gone:
+                link.socket.watch(reading=False)
+                self._gone(link)
+            context.jobs.collect(link)
+            if not link.work.held:
+                link.polls.forget_limit()
+            context.place()
+            if link.work.held:
+                context.attend(link)
+            self.checked(link)
+            later = link.polls.poll_soon and context.hurries(link) and context.only_completed
+        if not later:  # else the next poll delivers these outcomes
+            context.deliver()
+
+    def _obey(self, link: ChildLink, kind: int, rest: list[Any]) -> None:
+        """Handle a frame, with the lock held. Raises CodecError."""
+        jobs = self._context.jobs
+        if kind == FromChild.WAKE and len(rest) == 1:
+            jobs.learn(rest[0])
+        elif kind == FromChild.RETIRING:
+            self._retiring(link)
+        elif kind == FromChild.END and link.last_ends == [] and rest[1:2] != [EndKind.COMPLETED]:
+            link.last_ends = [rest]  # else the job's retry could meet its old programs
+        elif kind == FromChild.END:
+            if jobs.ended(link, rest) is EndKind.CANCELLED and not self._single:
+                self.kill(link, "cancel")  # with the programs that the job left
+        elif kind == FromChild.LOG:
+            self._logged(link, _event_of(link, rest))
+        elif kind == FromChild.AWAITS_SLOT:
+            link.start.awaits_slot = True
+            self._take_over(link)
+        elif kind == FromChild.READY:
+            self._ready(link)
+        else:
+            raise CodecError(f"a worker process sent a frame of kind {kind!r}"[:100])
+
+    def _retiring(self, link: ChildLink) -> None:
+        link.draining = link.recycle = True
+        self._context.jobs.accept_again(link.work.take_back())
+        if not self._single:  # it exits by itself, after its on_child_stop hooks
+            link.last_ends = []
+            self._kill_later(link, self._context.host.clock.boot_s() + _END_GRACE_S, "it did not end")
+
+    def _logged(self, link: ChildLink, event: ChildEvent) -> None:
+        link.usage.add_programs(event)
+        self._context.queue_event(event)
+        if event.event == "job.left_behind":
+            link.recycle = True
+            self._context.host.io_loop.call(self.tend)
+        elif event.event == "child.hook_failed":
+            link.start.error = str(event.fields.get("error")).removeprefix("HookFailed: ")
+        elif event.event == "child.import_failed":
+            link.start.error = str(event.fields.get("reason"))
+
+    def _ready(self, link: ChildLink) -> None:
+        link.ready = True
+        link.rss.initial_bytes = used_bytes(link.pid)
+        self._memory[link] = MemoryWatch(self._context, link, self.kill)
+        self._context.log_event("child.started", link)
+        if len(self.links) >= self.wanted and all(other.ready for other in self.links):
+            self._refusal = ""
+        self._take_over(link)
+        self.starts.count(self.slots)
+
+    def _take_over(self, link: ChildLink) -> None:
+        """Drain the child that this one replaces, if there is one."""
+        if link.standby_for is not None:
+            link.standby_for.draining = True
+            if self._single:
+                link.standby_for = None
+        self._context.host.io_loop.call(self.tend)
+
+    # Ending children --------------------------------------------------------------------------------------------------
+
+    def kill(self, link: ChildLink, reason: str) -> None:
+        """Kill it; its jobs are dealt with once it is dead. From any thread."""
+        if link.killed_for or link.dead:
+            return
+        link.killed_for = reason[:300]
+        self._context.log_event("child.killed", link, reason=link.killed_for)
+        self._context.jobs.accept_again(link.work.take_back())
+        self._context.host.io_loop.call(lambda: self._kill(link))
+
+    def _kill(self, link: ChildLink) -> None:
+        if link.pid and not link.dead:
+            self._context.host.kill(link)
+        self._context.deliver()
+
+    def _kill_later(self, link: ChildLink, due_s: float, reason: str) -> None:
+        def kill() -> None:
+            with self._context.lock:
+                if not link.exiting:  # else it exited by itself, and is logged as such
+                    self.kill(link, reason)
+
+        self._context.host.io_loop.later(due_s, kill)
+
+    def give_up(self, link: ChildLink, indices: Iterable[int], now_s: float) -> None:
+        """Give up a child whose jobs keep running past their time limit."""
+        link.work.overran |= set(indices) - link.work.cancelled
+        if not self._single:
+            self.kill(link, "overrun" if link.work.overran else "cancel")
+            return
+        if not link.given_up:
+            link.given_up = link.draining = True
+            self._context.jobs.accept_again(link.work.take_back())
+            due_s = now_s + self._context.host.options.replace_grace_s
+            self._kill_later(link, due_s, "overrun")
+            link.socket.write(frame(ToChild.GIVEN_UP))
+            self._context.host.io_loop.later(now_s + _RESPONSE_S, lambda: self._kill_unresponsive(link))
+            given_up = [other for other in self.links if other.given_up and not other.killed_for]
+            if len(given_up) > _GIVEN_UP_MAX:
+                self.kill(given_up[0], "overrun")
+            self._context.host.io_loop.call(self.tend)
+        self.checked(link)
+
+    def _kill_unresponsive(self, link: ChildLink, *, interrupted: bool = False) -> None:
+        """Interrupt a job that blocks its whole child, or else kill the child, as other jobs can't use their grace."""
+        host = self._context.host
+        with self._context.lock:
+            if link.dead or link.memory.words[RECEIVED]:
+                return
+            if host.kind == "asyncio" and not interrupted:
+                host.signal(link, SOFT_SIGNAL)
+                host.io_loop.later(host.clock.boot_s() + _INTERRUPTED_S,
+                                   lambda: self._kill_unresponsive(link, interrupted=True))
+                return
+            blocker = link.memory.words[BLOCKER]
+            if link.work.entry(blocker) is not None:
+                link.work.overran = {blocker}  # other overrunning jobs had no chance to end in time
+            self.kill(link, "overrun")
+
+    def _gone(self, link: ChildLink) -> None:
+        """Handle a closed socket: the child is exiting, or a job closed a descriptor that it does not own."""
+        if not (link.ending or self.stopping):
+            self._context.host.wake()  # its replacement need not wait for its descendants to exit
+        due_s = self._context.host.clock.boot_s() + _END_GRACE_S
+        self._kill_later(link, due_s, "its socket closed" if not link.ending else "it did not end")
+
+    def checked(self, link: ChildLink) -> None:
+        """Check, after jobs have ended, whether a child should be killed, recycled or stopped."""
+        options = self._context.host.options
+        if link.work.garbled:
+            self.kill(link, "protocol: it skipped a job that had not been recalled")
+        elif link.given_up:
+            left = {entry.number for entry in link.work.entries()}
+            if left <= link.work.overran | link.work.cancelled and left:
+                self.kill(link, "overrun")
+        elif link.work.ended and not link.recycle and not link.draining:  # before its first job, a new one is no better
+            old = link.work.ended >= options.jobs_max(single=self._single)
+            if old or self._fat(link):
+                link.recycle = True
+                self._context.host.io_loop.call(self.tend)
+        if link.draining:
+            self._end_if_empty(link)
+
+    def _end_if_empty(self, link: ChildLink) -> None:
+        busy = link.work.held or link.work.kept
+        if not link.draining or busy or link.ending or link.killed_for or not (link.ready or link.start.awaits_slot):
+            return
+        link.ending = True
+        link.socket.write(frame(ToChild.END))
+        self._gone(link)
+        for other in self.links:
+            if other.standby_for is link:
+                other.standby_for = None
+
+    def _fat(self, link: ChildLink) -> bool:
+        """Return True if a child has grown too much. Warn if its first jobs did that, as they will in the next one."""
+        now_s = self._context.host.clock.boot_s()
+        is_full = link in self._memory and self._memory[link].is_full
+        if now_s - link.rss.read_at_s < _RSS_EVERY_S and not is_full:
+            return False
+        link.rss.read_at_s = now_s
+        link.rss.last_bytes = used_bytes(link.pid)
+        grown_bytes = link.rss.last_bytes - link.rss.initial_bytes
+        if grown_bytes <= self._context.host.options.rss_max_bytes:
+            return is_full
+        if link.work.ended <= _FEW_JOBS:
+            self._context.log_event("child.recycled_early", link, jobs=link.work.ended, grown_mb=grown_bytes // MIB,
+                                    remedy="load models and caches in on_child_start, or raise --recycle-rss-mb")
+        return True
+
+
+def _worth(link: ChildLink) -> tuple[bool, int, int]:
+    """Return a key by which the children that a shrinking pool ends come first."""
+    return link.ready, link.work.held, -(link.start.slot or 0)
+
+
+def _active(link: ChildLink) -> bool:
+    """Return True if a child counts towards the wanted number."""
+    old = link.standby_for
+    return not (link.draining or link.ending or link.killed_for or link.dead) and (old is None or old.draining)
+
+
+def _event_of(link: ChildLink, rest: list[Any]) -> ChildEvent:
+    match rest:
+        case [str(event), token, fields] if event in _FROM_CHILDREN and isinstance(fields, dict):
+            pass
+        case _:
+            raise CodecError("not an event")
+    match token:
+        case None:
+            owner = None
+        case [int(epoch), int(seq)]:
+            owner = Token(epoch, seq)
+        case _:
+            raise CodecError("not a token")
+    plain: dict[str, str | int | float | bool | None] = {}
+    for key, value in cast("dict[object, object]", fields).items():
+        if isinstance(value, str):
+            plain[str(key)] = value[:_TEXT_MAX]
+        elif value is None or isinstance(value, (bool, int, float)):
+            plain[str(key)] = value
+        else:
+            raise CodecError("an event's fields must be plain values")
+    return ChildEvent(event, link.pid, owner, plain)

@@ -1,0 +1,1 @@
+"""One run of a job: its call, hooks, time limits and outcome."""

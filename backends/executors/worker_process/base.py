@@ -1,0 +1,341 @@
+"""The base of all kinds of worker process: their socket, shared memory and completion reports."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+import traceback
+from collections import deque
+from itertools import count, repeat
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+
+from callboard.backends.executors.hosts.lifecycle_hooks import (
+    SLOT_VARIABLE,
+    HookFailed,
+    print_cause,
+    start_child,
+    stop_child,
+)
+from callboard.backends.executors.ports import providers
+from callboard.backends.executors.runs.aio import AsyncRunner
+from callboard.backends.executors.runs.django_db import (
+    django_async_connections,
+    django_connections,
+    uses_django,
+    watch_connections,
+)
+from callboard.backends.executors.runs.job_hooks import Around
+from callboard.backends.executors.runs.job_runner import Batch, Ending, Runs, in_a_line, with_timeout_message
+from callboard.backends.executors.shared_memory import CELL_MAX_BYTES, CELL_READS, CHECK, MASK, REVOKED, SharedState
+from callboard.backends.executors.wire import READ_BYTES, FrameReader, FromChild, ToChild, frame
+from callboard.backends.executors.worker_process.output import Channel, Output, lose_node
+from callboard.backends.interpreter import process_state
+from callboard.backends.interpreter.process_state import surroundings
+from callboard.backends.system import DONT_WAIT, NS, at_fork, boot_ns, fence, readable
+from callboard.core.definitions.hooks import hooks
+from callboard.core.errors import CodecError
+from callboard.core.execution.child_death import SlotState
+from callboard.core.execution.runs import EndKind
+from callboard.core.job import job_here
+from callboard.core.records import TakenJob
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Awaitable, Callable
+    from contextvars import Context
+
+    from callboard.backends.executors.runs.job_runner import Run
+    from callboard.backends.interpreter.inherited_connections import Inherited
+    from callboard.core.records import Token
+
+Queued: TypeAlias = "tuple[Batch, int, bytes]"
+"""A job that waits in the child, with its index and its body."""
+
+STARTED: Final = int(SlotState.STARTED)
+COMPLETED: Final = int(SlotState.COMPLETED)
+REPORTED: Final = int(SlotState.REPORTED)
+RETURNED: Final = int(SlotState.RETURNED)
+PASSED: Final = int(SlotState.PASSED)
+WAKE_RUNS: Final = 256
+"""The maximum number of completions of one job name that a child gathers before reporting."""
+REPORT_NS: Final = 50_000_000
+"""The interval at which a child reports durations while the node polls for its completions."""
+
+NOT_STARTED: Final = 71
+"""Exit status of a child that could not begin: an on_child_start hook failed, or a connection could not be renewed."""
+
+_NOTHING: Final = (None, False, None, None, 0.0, None, None)
+
+
+class ChildSettings(NamedTuple):
+    """The settings that a child gets at startup.
+
+    Attributes:
+        kind: process, thread or asyncio.
+        start_deadline_s: The time of the boot clock by which it must be ready.
+        slot: The number of its slot, with the process executor.
+        is_standby: Another process still has that slot.
+    """
+
+    kind: str
+    slots: int
+    lines_per_s: int
+    line_max: int
+    start_deadline_s: float
+    slot: int | None
+    is_standby: bool
+
+
+class Account:
+    """A child's unreported completions. Thread-safe.
+
+    Each frame wakes the node, so while the node is polling, a child with more work leaves completions to the poll.
+    """
+
+    def __init__(self, channel: Channel, memory: SharedState) -> None:
+        """Start with no completions."""
+        self._channel = channel
+        self._words = memory.words
+        self._lock = threading.Lock()
+        self._report_ns = 0
+        self._spent_ns: dict[str, list[int]] = {}
+
+    def of(self, name: str) -> list[int]:
+        """Return the list to which jobs of this name append their durations, lock-free, after updating the ring."""
+        return self._spent_ns.setdefault(name, [])
+
+    def due(self, spent_ns: list[int], now_ns: int) -> bool:
+        """Return True if a report is due: no poll by the node will find the last completion, or many have gathered."""
+        if fence is not None:
+            fence()
+        return not self._words[CHECK] or len(spent_ns) >= WAKE_RUNS or now_ns > self._report_ns
+
+    def report(self) -> None:
+        """Notify the node to read the ring, if any job has ended since the last report."""
+        stats: list[tuple[str, int, int]] = []
+        with self._lock:
+            for name, spent_ns in self._spent_ns.copy().items():
+                if spent_ns:
+                    reported_ns = spent_ns.copy()
+                    del spent_ns[: len(reported_ns)]
+                    stats.append((name, len(reported_ns), sum(reported_ns)))
+        if stats:
+            self._report_ns = boot_ns() + REPORT_NS
+            self._channel.send(frame(FromChild.WAKE, stats))
+
+
+class ChildBase:
+    """A child's state.
+
+    Attributes:
+        waiting: Received jobs, in order. Any thread may take the first.
+        forked: This process was forked by a job, and must never run the child's loop.
+        spoilt: A job has changed this process irreversibly.
+        around: The hook wrappers for sync (False) and async (True) jobs; None if there are no hooks.
+        aio: The main thread's event loop, for async jobs and hooks.
+    """
+
+    def __init__(self, sock: socket.socket, memory: SharedState, settings: ChildSettings, output: Output) -> None:
+        """Connect the parts; nothing runs yet."""
+        self.settings = settings
+        self.memory = memory
+        self.channel = Channel(sock)
+        self.output = output
+        self.runs = Runs(self.channel.log_event, output.progress, self.memory.extend, reports_state=True,
+                         executor=settings.kind, memory=memory)
+        self.account = Account(self.channel, memory)
+        self.waiting: deque[Queued] = deque()
+        self.reader = FrameReader()
+        self.forked = False
+        self.spoilt = False
+        self.around: dict[bool, Around] | None = None
+        self.aio = AsyncRunner()
+        output.connect(self.channel, settings.lines_per_s, settings.line_max)
+        at_fork(after_in_child=self._after_fork)
+
+    def _after_fork(self) -> None:
+        self.forked = True
+        self.runs.memory = None
+        self.channel.closed = True
+        self.output.disconnect()
+
+    def start(self, inherited: Inherited) -> None:
+        """Prepare for the first job. On failure the child exits, and the node tries another."""
+        providers.engine().prepare_process()
+        if uses_django():
+            watch_connections()
+        deadline_s = self._take_slot()
+        try:
+            inherited.reopen()
+            start_child(self.wait, deadline_s - boot_ns() / NS)
+        except Exception as error:  # noqa: BLE001 - drivers raise what they like
+            self._tell_failed(error)
+            os._exit(NOT_STARTED)
+        process_state.settle_loops()
+        before, behind = self.builtin_hooks()
+        if before or behind or hooks.around:
+            self.around = {
+                False: Around([*before, *hooks.around], self.leave_if_forked),
+                True: Around([*before, *hooks.around, *behind], self.leave_if_forked),
+            }
+
+    def _take_slot(self) -> float:
+        """Set the slot's number, wait until hooks may claim its device, and return the deadline for them."""
+        if self.settings.slot is None:
+            os.environ.pop(SLOT_VARIABLE, None)
+        else:
+            os.environ[SLOT_VARIABLE] = str(self.settings.slot)
+        if not (self.settings.is_standby and hooks.child_start):
+            return self.settings.start_deadline_s
+        self.channel.send(frame(FromChild.AWAITS_SLOT))
+        match self.receive(wait=True):
+            case [[ToChild.START, float(deadline_s)]]:
+                return deadline_s
+            case _:  # END: it is not needed any more
+                os._exit(0)
+
+    def builtin_hooks(self) -> tuple[list[Callable[..., Any]], list[Callable[..., Any]]]:
+        """Return the built-in hooks that go outside the app's, and those that go inside for async jobs.
+
+        The async ones are innermost so that a sync hook may block outside the event loop.
+        """
+        return ([django_connections], [django_async_connections]) if uses_django() else ([], [])
+
+    def serve(self) -> None:
+        """Run jobs until the node says END."""
+        raise NotImplementedError
+
+    def stop(self) -> None:
+        """Run the shutdown hooks after the last job."""
+        stop_child(self.wait, self._tell_failed)
+
+    def wait(self, awaitable: Awaitable[Any], context: Context | None = None) -> Any:
+        """Run an awaitable in the main thread's event loop, blocking the thread, and return its result."""
+        return self.aio.run(awaitable, context)
+
+    def _tell_failed(self, error: Exception) -> None:
+        if isinstance(error, HookFailed):
+            print_cause(error)
+        self.channel.log_event("child.hook_failed", None, {"error": in_a_line(error)})
+
+    def leave_if_forked(self, error: BaseException | None) -> None:
+        """Exit if this process was forked by a job and has returned from the job's code."""
+        if self.forked:
+            self.leave_fork(error)
+
+    def leave_fork(self, error: BaseException | None) -> None:
+        """End a process that a job forked and that came out of the job's code. Never returns."""
+        status: object = 0
+        if isinstance(error, SystemExit):
+            status = error.code
+        elif error is not None:
+            traceback.print_exception(error)
+            status = 1
+        if status is not None and not isinstance(status, int):
+            sys.stderr.write(f"{status}\n")
+            status = 1
+        os._exit((status or 0) & 0xFF)
+
+    def receive(self, *, wait: bool) -> list[list[Any]]:
+        """Return the received frames, at least one with `wait`. Exit if the node is gone."""
+        while True:
+            try:
+                if not (wait or DONT_WAIT or readable(0.0, self.channel.sock.fileno())):
+                    return []
+                data = self.channel.sock.recv(READ_BYTES, 0 if wait else DONT_WAIT)
+            except BlockingIOError:
+                return []
+            except OSError:
+                lose_node()
+            if not data:
+                lose_node()
+            try:
+                frames = self.reader.feed(data)
+            except CodecError:
+                lose_node()
+            if frames:
+                return frames
+
+    def take(self, index: int, default_timeout_s: float, ranges: list[list[Any]]) -> None:
+        """Queue the jobs of a frame."""
+        waiting = self.waiting
+        for fields, bodies in ranges:
+            job = TakenJob._make(fields)
+            batch = Batch(self.runs, job, index, job.timeout_s or default_timeout_s)
+            batch.spent_ns = self.account.of(job.name if batch.known else "")  # so the app bounds their number
+            waiting.append((batch, index, job.body))
+            index += 1
+            if bodies:
+                waiting.extend(zip(repeat(batch), count(index), bodies))
+                index += len(bodies)
+
+    def next_index(self) -> int:
+        """Return the index of the first waiting job, or 0 if there is none."""
+        try:
+            return self.waiting[0][1]
+        except IndexError:  # another thread may take it at any time
+            return 0
+
+    def pass_over(self, index: int) -> None:
+        """Skip a job that is already marked as started, because it was revoked or the lease has expired."""
+        revoked = self.memory.words[REVOKED]
+        if index >= revoked:
+            self.memory.ring_buffer[index & MASK] = REPORTED
+            self.channel.send(frame(FromChild.END, index, int(EndKind.NOT_STARTED), *_NOTHING))
+            return
+        self.memory.ring_buffer[index & MASK] = PASSED
+        if not 0 < self.next_index() < revoked:  # the last revoked job notifies for all
+            self.channel.send(frame(FromChild.WAKE, ()))
+
+    def finish(self, run: Run, ending: Ending | None) -> Ending | bytes | None:
+        """Flush a job's output, and return its outcome. `ending` is given if it raised."""
+        if run.known_leftovers is not None:
+            self.retire_if_needed(run)
+        if run.made is not None and self.output.finish(run.made.token):
+            run.has_logged = True
+        if ending is not None and ending.error is not None and ending.snooze_s is None:
+            self.channel.log_event("job.usage", run.token, {"of_job": run.context.job_id})  # for its pid
+        return run.ending() if ending is None else with_timeout_message(ending, run.batch.timeout_s)
+
+    def retire_if_needed(self, run: Run) -> None:
+        """Have this process replaced if a stop of the run, or of one of its steps, has left or killed something."""
+        leftovers = run.leftovers
+        if left := leftovers.describe():
+            self.left_behind(run.token, left)
+            if leftovers.is_broken or not leftovers.shares_process:
+                self.channel.send(frame(FromChild.RETIRING))
+
+    def report(self, index: int, ending: Ending | bytes, duration_ns: int) -> None:
+        """Report a result, or an outcome other than a plain completion. A small result is left for the node's poll."""
+        memory = self.memory
+        if isinstance(ending, bytes):
+            if len(ending) <= CELL_MAX_BYTES and memory.words[CHECK] == CELL_READS and not self.spoilt:
+                memory.keep_result(index, duration_ns / NS, ending)
+                memory.ring_buffer[index & MASK] = RETURNED
+                return
+            ending = Ending(EndKind.COMPLETED, result=ending)
+        memory.ring_buffer[index & MASK] = REPORTED  # first: once the node has the frame, it may reuse the position
+        self.channel.send(frame(FromChild.END, index, int(ending.kind), ending.error, ending.permanent,
+                                ending.retry_after_s, ending.snooze_s, duration_ns / NS, ending.result, ending.state))
+
+    def ready(self) -> None:
+        """Snapshot the process state that every job should find, and report that this child is ready."""
+        surroundings.settle()
+        surroundings.lasts = self._lasts
+        self.channel.send(frame(FromChild.READY))
+
+    def _lasts(self, what: str) -> None:
+        job = job_here()
+        self.left_behind(None if job is None else job.token, what)
+
+    def left_behind(self, token: Token | None, what: str) -> None:
+        """Report that a job made an irreversible change, so that the node replaces this process."""
+        self.spoilt = True
+        self.channel.log_event("job.left_behind", token, {"left": what})
+
+    def tidy_loops(self, token: Token) -> None:
+        """Clean up event loops that a job left in the calling thread. None of ours may be running there."""
+        if process_state.forget_running():
+            self.left_behind(token, "an event loop that still runs")
+        process_state.forget_closed()

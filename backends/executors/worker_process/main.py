@@ -1,0 +1,56 @@
+"""Startup and shutdown of a worker process."""
+
+from __future__ import annotations
+
+import os
+import sys
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.backends.executors.shared_memory import Barrier, SharedState
+from callboard.core.execution.stop_signal import put_up
+
+if TYPE_CHECKING:
+    import socket
+
+    from callboard.backends.executors.stop_signal import NodeStopSignal
+    from callboard.backends.executors.worker_process.base import ChildBase, ChildSettings
+    from callboard.backends.executors.worker_process.output import Output
+    from callboard.backends.interpreter.inherited_connections import Inherited
+
+_KINDS: Final = {
+    "process": ("process_loop", "ProcessChild"), "thread": ("thread_loop", "ThreadChild"),
+    "asyncio": ("async_loop", "AsyncChild"),
+}
+
+
+def child_class(kind: str) -> Any:
+    """Return the class for this kind of child. It is imported on demand, as asyncio alone takes 6 MiB."""
+    module, name = _KINDS[kind]
+    return getattr(import_module(f"callboard.backends.executors.worker_process.{module}"), name)
+
+
+def live(sock: socket.socket, memory: SharedState, sign: NodeStopSignal, settings: ChildSettings, output: Output,
+         inherited: Inherited) -> None:
+    """Serve the node until it ends this process. Never returns."""
+    Barrier().join()
+    _reseed()
+    sign.in_worker_process = True
+    put_up(sign)
+    child: ChildBase = child_class(settings.kind)(sock, memory, settings, output)
+    child.start(inherited)
+    child.serve()
+    child.stop()
+    for stream in (sys.stdout, sys.stderr):
+        try:
+            stream.flush()
+        except (OSError, ValueError):
+            continue  # a job may have closed it
+    os._exit(0)
+
+
+def _reseed() -> None:
+    """Reseed numpy and torch, which unlike `random` would draw the same numbers in every forked child."""
+    for name in ("numpy.random", "torch"):
+        if callable(seed := getattr(sys.modules.get(name), "seed", None)):
+            seed()

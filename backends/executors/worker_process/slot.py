@@ -1,0 +1,133 @@
+"""A slot that is a thread: it runs the jobs that wait in its child, one after the other.
+
+Each extra call or object on the hot path costs a few per cent of an empty job.
+"""
+
+from __future__ import annotations
+
+from contextvars import copy_context
+from typing import TYPE_CHECKING
+
+from callboard.backends.executors.runs.job_runner import Ending, unjudged
+from callboard.backends.executors.shared_memory import FIRST_SLOT, INDEX, LEASE, MASK, REVOKED, SLOT_WORDS, START
+from callboard.backends.executors.worker_process.base import COMPLETED, STARTED
+from callboard.backends.interpreter.process_state import any_left
+from callboard.backends.interpreter.statements import limit_behind
+from callboard.backends.interpreter.thread_interrupt import Target
+from callboard.backends.system import boot_ns, fence
+from callboard.core.job import enter_job
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.backends.executors.runs.aio import AsyncRunner
+    from callboard.backends.executors.runs.job_runner import Batch, Run
+    from callboard.backends.executors.usage import OwnUsage
+    from callboard.backends.executors.worker_process.base import ChildBase
+
+
+class Slot:
+    """One slot of a process child or a thread child.
+
+    Attributes:
+        at: The offset of the slot's words in shared memory.
+        run: The running job.
+        target: The interrupt target, armed while user code runs.
+        pauses: True while the slot must not start another job.
+        usage: Measures its runs, if it has the process to itself.
+    """
+
+    def __init__(self, child: ChildBase, number: int, aio: AsyncRunner, tidy: Callable[[Run], None]) -> None:
+        """Create a slot. `tidy` undoes a job's changes to the process, other than event loops."""
+        self.number = number
+        self.at = FIRST_SLOT + SLOT_WORDS * number
+        self.aio = aio
+        self.target = Target()
+        self.run: Run | None = None
+        self.pauses = False
+        self.usage: OwnUsage | None = None
+        self._child = child
+        self._tidy = tidy
+
+    def work(self, took: Callable[[], None] | None = None) -> bool:
+        """Run jobs until none waits or the slot pauses. Call `took` on the first; return False if it never was."""
+        child = self._child
+        words, marks, take, due = child.memory.words, child.memory.ring_buffer, child.waiting.popleft, child.account.due
+        start_at, index_at = self.at + START, self.at + INDEX
+        now_ns = boot_ns()
+        while not self.pauses:
+            try:
+                batch, index, data = take()
+            except IndexError:
+                break
+            if took is not None:
+                took()
+                took, now_ns = None, boot_ns()
+            words[start_at] = now_ns
+            words[index_at] = index
+            marks[index & MASK] = STARTED
+            if fence is not None:
+                fence()
+            if index < words[REVOKED] or now_ns > words[LEASE]:
+                words[index_at] = 0
+                child.pass_over(index)
+                now_ns = boot_ns()
+                continue
+            ending = self._one(batch, index, data, now_ns)
+            end_ns = boot_ns()  # and the next one's start, unless something is sent
+            spent_ns = end_ns - now_ns
+            if ending is None:
+                marks[index & MASK] = COMPLETED
+            else:
+                child.report(index, ending, spent_ns)
+                words[index_at] = 0
+                end_ns = boot_ns()
+            batch.spent_ns.append(spent_ns)
+            if due(batch.spent_ns, end_ns):
+                child.account.report()
+                if self.usage is not None:  # a report is due after each long run
+                    self.usage.ended(batch, index, now_ns, end_ns)
+                end_ns = boot_ns()
+            now_ns = end_ns
+        return took is None
+
+    def _one(self, batch: Batch, index: int, data: bytes, now_ns: int) -> Ending | bytes | None:
+        run = batch.begin(index, data, now_ns)
+        if isinstance(run, Ending):
+            return run
+        self.run = run
+        target, raised = self.target, None
+        try:
+            try:
+                target.armed = index
+                copy_context().run(self._user_code, run)
+            except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
+                self._child.leave_if_forked(error)
+                raised = self._child.runs.judge(run, limit_behind(error))
+            finally:
+                target.armed = 0
+                if target.asked:
+                    target.disarm()
+        except BaseException as error:  # noqa: BLE001 - the time limit may expire while an exception is classified
+            target.disarm()
+            raised = unjudged(run, error)
+        if any_left():
+            self._child.tidy_loops(run.token)
+        self._tidy(run)
+        self.run = None
+        if raised is None and run.made is None and not run.has_logged:
+            return run.result
+        return self._child.finish(run, raised)
+
+    def _user_code(self, run: Run) -> None:
+        child = self._child
+        enter_job(run)
+        child.memory.begin(self.at)
+        if child.around is not None:
+            run.returned(child.around[run.definition.is_async].call(run, self.aio.run))
+            return
+        result = run.call()
+        if result is not None:
+            run.returned(self.aio.run(result) if hasattr(result, "__await__") else result)
+        if child.forked:
+            child.leave_fork(None)

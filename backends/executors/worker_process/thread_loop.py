@@ -1,0 +1,183 @@
+"""A thread child: several slots, a thread for each; the main thread reads the socket."""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING, Final
+
+from callboard.backends.executors.runs.aio import AsyncRunner
+from callboard.backends.executors.shared_memory import RECEIVED
+from callboard.backends.executors.wire import ToChild
+from callboard.backends.executors.worker_process.base import ChildBase
+from callboard.backends.executors.worker_process.output import break_down
+from callboard.backends.executors.worker_process.slot import Slot
+from callboard.backends.interpreter.process_state import surroundings
+from callboard.backends.interpreter.statements import interrupt_statements
+from callboard.backends.system import boot_ns, waiting_for
+from callboard.backends.waker import Waker
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+QUICK_NS: Final = 40_000
+"""If jobs start within this time of each other, another thread costs more than it gains."""
+QUICK_JOBS_MIN: Final = 8
+"""The minimum number of jobs from which their speed is judged."""
+_STAND_BY_S: Final = 0.002
+
+
+class ThreadChild(ChildBase):
+    """A child that runs jobs concurrently, each entirely in one thread."""
+
+    def serve(self) -> None:
+        """Run jobs until the node says END."""
+        self._slots: dict[int, Slot] = {}
+        self._surplus = 0
+        self._wakeup = ThreadWakeup(self.next_index, lambda: self._surplus > 0)
+        self._lock = threading.Lock()
+        waker = Waker()
+        self.channel.nudge = waker.notify
+        self._resize(self.settings.slots)
+        wait = waiting_for(self.channel.sock, waker)
+        self.ready()
+        while True:
+            ready = wait()
+            if waker.fileno() in ready:
+                waker.clear()
+                self.channel.drain()
+            if self.channel.sock.fileno() not in ready:
+                continue
+            for kind, *rest in self.receive(wait=False):
+                if kind == ToChild.RUN:
+                    self.take(*rest)
+                    self._wakeup.call()
+                elif kind == ToChild.LIMIT:
+                    self._limit(*rest)
+                elif kind == ToChild.GIVEN_UP:
+                    self.memory.words[RECEIVED] = 1
+                elif kind == ToChild.SLOTS:
+                    self._resize(*rest)
+                elif kind == ToChild.END:
+                    return
+
+    def _resize(self, slots: int) -> None:
+        """Start threads, or let surplus threads exit as they become idle.
+
+        Threads marked to exit are reused if needed again, so slot numbers stay in the range that the node reads.
+        """
+        with self._lock:
+            self._surplus = max(len(self._slots) - slots, 0)
+            free = [number for number in range(slots) if number not in self._slots]
+            for number in free[: max(slots - len(self._slots), 0)]:
+                slot = self._slots[number] = Slot(self, number, AsyncRunner(), surroundings.after_job)
+                threading.Thread(target=self._work, args=(slot,), name=f"slot-{number}", daemon=True).start()
+            self._wakeup.size = len(self._slots)
+            for slot in self._slots.values():
+                slot.pauses = self._surplus > 0
+        self._wakeup.call()
+
+    def _limit(self, index: int) -> None:
+        """Raise TimeLimitExceeded in a job that has overrun."""
+        for slot in list(self._slots.values()):
+            run = slot.run
+            if run is not None and run.index == index:
+                message = run.stop(None if slot.aio.is_running else slot.target.thread, cancelled=not run.is_overdue)
+                if not slot.aio.cancel(message):
+                    slot.target.interrupt(index)
+                    run.leftovers.programs.kill(only_awaited=True)  # nothing else ends a thread's wait for one
+                interrupt_statements(run.token, run.leftovers)
+                return
+
+    def _work(self, slot: Slot) -> None:
+        """Run a slot's thread."""
+        wakeup, wake_lock, called = self._wakeup, no_subscription(), False
+        slot.target.arm(0)
+        try:
+            while not self._leaves(slot):
+                if not slot.work(wakeup.came if called else None) and called:
+                    wakeup.came()
+                self.account.report()
+                called = wakeup.rest(wake_lock)
+        except BaseException:  # noqa: BLE001 - jobs' own exceptions were handled before
+            break_down()
+        if called:
+            wakeup.came()
+        slot.aio.close()
+
+    def _leaves(self, slot: Slot) -> bool:
+        """Remove this slot and return True if there are still too many."""
+        if not (self._surplus or slot.pauses):
+            return False
+        with self._lock:
+            if not self._surplus:
+                slot.pauses = False
+                return False
+            self._surplus -= 1
+            del self._slots[slot.number]
+            self._wakeup.size = len(self._slots)
+            return True
+
+
+# The wake-up policy for the threads of a thread child. Quick jobs finish soonest on one thread: more would only contend
+# for the GIL and fragment the ranges of completed jobs. So while jobs wait and slots are idle, one slot is woken, and
+# it wakes the next once it has a job. If the others are making quick progress without it, it stands by until they slow
+# down.
+
+def no_subscription() -> threading.Lock:
+    """Return a held lock, which is released to wake the thread that waits on it."""
+    wake_lock = threading.Lock()
+    wake_lock.acquire()
+    return wake_lock
+
+
+class ThreadWakeup:
+    """The idle threads of a child. Thread-safe.
+
+    Attributes:
+        size: The total number of threads.
+    """
+
+    def __init__(self, next_index: Callable[[], int], needless: Callable[[], bool]) -> None:
+        """Take two callbacks: for the first waiting job's index (or 0), and for whether a thread should exit."""
+        self.size = 0
+        self._next_index = next_index
+        self._needless = needless
+        self._lock = threading.Lock()
+        self._resting: list[threading.Lock] = []
+        self._called = False
+        self._seen = (0, 0)  # the next index, and when it was observed
+        self._nap = no_subscription()
+
+    def call(self) -> None:
+        """Wake one thread if there is work. Pick the most recently active, which is still in the CPU caches."""
+        with self._lock:
+            if self._resting and not self._called and ((index := self._next_index()) or self._needless()):
+                self._called, self._seen = True, (index, boot_ns())
+                self._nap.acquire(blocking=False)
+                self._resting.pop().release()
+
+    def came(self) -> None:
+        """Report that the woken thread has taken a job or found none, and wake the next."""
+        self._called = False
+        self.call()
+
+    def rest(self, wake_lock: threading.Lock) -> bool:
+        """Wait until there is work. Return True if this thread was woken, in which case it must call `came`."""
+        with self._lock:
+            if self._next_index() or self._needless():
+                return False
+            self._resting.append(wake_lock)
+            if self._nap.locked():  # a thread that stands by must not count on this one
+                self._nap.release()
+        wake_lock.acquire()
+        while self._others_get_on():
+            self._nap.acquire(timeout=_STAND_BY_S)
+        return True
+
+    def _others_get_on(self) -> bool:
+        (before, before_ns), index = self._seen, self._next_index()
+        if not before or index - before < QUICK_JOBS_MIN or len(self._resting) + 1 >= self.size:
+            return False
+        now_ns = boot_ns()
+        self._seen = index, now_ns
+        return now_ns - before_ns < (index - before) * QUICK_NS
