@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
-from pathlib import Path
 from textwrap import fill
 from typing import TYPE_CHECKING
 
@@ -16,6 +14,8 @@ from realwork import SHAPES, WAITS
 from works import HTTP, WORKS
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from results import Results
 
 PLACES = (("redis", "Redis that writes to the disk before it answers"), ("sqlite", "SQLite"),
@@ -63,7 +63,7 @@ _BYTES_HEAD = ["", "bytes of a waiting job"]
 _BYTES_TEXT = """\
 By how much an empty store grows for each no-op job of a bulk push: on Redis the memory without buffers, elsewhere the
 pages of all tables and indexes. In callboard, a job that is pushed alone
-[takes far more](#single-jobs-in-redis)."""
+[takes far more](../docs/stores-reference.md#single-jobs-in-redis)."""
 _PARTS_HEAD = ["begun, UTC", "commit", "seed", "load", "command"]
 _PARTS_TEXT = """\
 These results were measured in parts, one after the other. Where a later part measured a queue again, only that one
@@ -184,7 +184,7 @@ def page(results: Results) -> str:
               "### HTTP calls", "", *_HTTP_TEXT.splitlines(), "", _table(results, "", _HTTP_HEAD, _HTTP), "",
               *_real(results), *_loads(results), *_scripts(results),
               "## Bytes", "", *_BYTES_TEXT.splitlines(), "", _table(results, "", _BYTES_HEAD, _BYTES), "",
-              *_mysql(results), *_own(results), *_recorded(), *_missing(results), *_commands(results),
+              *_mysql(results), *_own(results), *_missing(results), *_commands(results),
               *_parts(results)]
     return "\n".join(parts)
 
@@ -231,14 +231,6 @@ def _scripts(results: Results) -> list[str]:
     return [line for name, title, head, text in _SCRIPTS if (rows := getattr(results, name))
             for line in (f"## {title}", "", text, "", *_origin(results, name), measure.table(head, rows), "",
                          *_separate(results, name))]
-
-
-def _recorded() -> list[str]:
-    tables = tomllib.loads(Path(__file__).with_name("recorded.toml").read_text(encoding="utf-8"))
-    parts = ["## Measured separately", "", "These are not from the run above. Each has its own method.", ""]
-    for title, one in tables.items():
-        parts += [f"### {title}", "", one["method"], "", measure.table(one["head"], one["rows"]), ""]
-    return parts
 
 
 def _separate(results: Results, name: str) -> list[str]:
