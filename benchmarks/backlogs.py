@@ -23,7 +23,7 @@ from report import BACKLOGS_HEAD
 from callboard.actors.leader.admission import AdmissionControl
 from callboard.actors.leader.workflows import settle
 from callboard.backends.clock import SystemClock
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.records import (
     Assignment,
@@ -75,7 +75,7 @@ class Cluster:
         for first in range(0, jobs, PUSH_MAX):
             numbers = [next(self._numbers) for _ in range(min(PUSH_MAX, jobs - first))]
             self._store.push([NewJob(f"j{n:08}", "work", LIMITED if backlog else PLAIN, b"\x81\xa1n\x01",
-                                     gate=backlog and pack_about(backlog.spec(n))) for n in numbers])
+                                     gate=backlog and pack_key_spec(backlog.spec(n))) for n in numbers])
 
     def round_us(self, queue: str) -> float:
         """Admit, assign and complete some jobs of a queue, and return the microseconds for each."""

@@ -31,7 +31,7 @@ from callboard.backends.clock import SystemClock
 from callboard.client import Client
 from callboard.core.body import encode_body
 from callboard.core.error_record import read_error
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import JobState, KeyLimit, NewJob
 from callboard.runtime.cause_counter import CauseCounter
 from callboard.stores import open_store
@@ -76,7 +76,7 @@ def fill(url: str, waiting: int, keyed: int) -> dict[str, list[int]]:
         place.fill(waiting, waiting // 10)
         store.close_session(place.session)
         store.set_key("stripe", KeyLimit(running=0))
-        gate, body = pack_about(KeySpec("charges", ("stripe",))), encode_body("charge", {}, {})
+        gate, body = pack_key_spec(KeySpec("charges", ("stripe",))), encode_body("charge", {}, {})
         for start in range(0, keyed, growth.PUSH):
             store.push([NewJob(f"c{number:08}", "charge", "charges", body, gate=gate)
                         for number in range(start, min(keyed, start + growth.PUSH))])

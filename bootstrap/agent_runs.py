@@ -108,8 +108,8 @@ class AgentRun:
     @asynccontextmanager
     async def entered(self, agent: str, prompt: str, name: str | None) -> AsyncGenerator[AgentRun]:
         """Take the given name, or that of the stored run with this prompt, and be the active run."""
-        if not self._steps.memory.is_read:
-            await self._steps.with_retries_async(self._steps.memory.read)
+        if not self._steps.history.is_read:
+            await self._steps.with_retries_async(self._steps.history.read)
         self._agent = name or agent
         label = _short(("" if self._outer is None else f"{self._outer.name} ") + (name or agent))
         with self._steps.changed:  # threads may begin runs side by side
@@ -124,9 +124,9 @@ class AgentRun:
             active_run.reset(mark)
 
     def _numbered(self, label: str, digest: bytes) -> str:
-        memory, skipped = self._steps.memory, ""
+        history, skipped = self._steps.history, ""
         free = (name for number in itertools.count(1) if (name := f"{label}.{number}") not in self._steps.names)
-        while (stored := memory.prompts.get(name := next(free))) is not None:
+        while (stored := history.prompts.get(name := next(free))) is not None:
             if stored == digest:
                 return name
             skipped = skipped or name
@@ -134,7 +134,7 @@ class AgentRun:
             self.refuse(f"the agent run {skipped!r} had another prompt when this job last ran, so its stored answers "
                         "may not fit: take what changes in the prompt from a step, or give the run a `run_name` "
                         f"({skipped!r} goes on with those answers)")
-        memory.prompts.put(name, digest)
+        history.prompts.put(name, digest)
         return name
 
     @property
@@ -206,7 +206,7 @@ class AgentRun:
                     record_usage(used)
 
         def replay() -> None:
-            if not has_run and (stored := self._steps.memory.effects.get(name)):
+            if not has_run and (stored := self._steps.history.effects.get(name)):
                 changes, used = json.loads(stored)
                 if used is not None:
                     usage.restore(used)
@@ -228,9 +228,9 @@ class AgentRun:
     def _store_effects(self, name: str, changes: object, usage: object) -> None:
         """Add an entry beside the step's result, whose form older nodes rely on. It is written no later than that."""
         try:
-            self._steps.memory.effects.put(name, json.dumps([changes, usage]).encode() if changes or usage else b"")
+            self._steps.history.effects.put(name, json.dumps([changes, usage]).encode() if changes or usage else b"")
         except PayloadTooLarge:  # a replay reports it
-            self._steps.memory.effects.put(name, json.dumps([None, usage]).encode())
+            self._steps.history.effects.put(name, json.dumps([None, usage]).encode())
 
     async def sleep(self, seconds: float) -> None:
         """Sleep without holding a slot, where the job can."""
@@ -257,11 +257,11 @@ class AgentRun:
 
     def reject_response(self) -> None:
         """Roll back the text of the model's last response, which the agent has not accepted."""
-        memory, stream = self._steps.memory, self._steps.stream
+        history, stream = self._steps.history, self._steps.stream
         for name in self._response_steps:
-            if self.streams and stream is not None and not memory.retracted.has(name):
+            if self.streams and stream is not None and not history.retracted.has(name):
                 stream.retract(name)
-                memory.retracted.put(name, b"1")
+                history.retracted.put(name, b"1")
 
     async def approvals(self, calls: Sequence[ToolCall]) -> list[Verdict]:
         """Ask about all calls at once, and return which are approved."""
@@ -277,7 +277,7 @@ class AgentRun:
 
     def was_asked(self, call: ToolCall) -> bool:
         """Return True if an earlier run of the job has asked about this call, and this one has not yet."""
-        return self._steps.memory.knows(self._question_name(call))
+        return self._steps.history.knows(self._question_name(call))
 
     def _question_name(self, call: ToolCall) -> str:
         return self._free_name(f"ask {call.tool} {digest_of(f'{call.call_id} {call.arguments}')}")
@@ -285,7 +285,7 @@ class AgentRun:
     async def _ask(self, call: ToolCall) -> str:
         # A workflow's jobs share their events, and an approval must hold for these arguments only.
         name = self._question_name(call)
-        job_id = self._steps.memory.first_id.get() or self._job.job_id  # a fork keeps its approvals
+        job_id = self._steps.history.first_id.get() or self._job.job_id  # a fork keeps its approvals
         event = f"approve {printable(call.tool)[:64]} {digest_of(f'{job_id} {name}')}"
 
         async def ask() -> None:

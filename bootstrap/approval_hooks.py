@@ -7,7 +7,7 @@ from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.core.definitions.calls import called_by
 from callboard.core.definitions.hooks import hooks
 from callboard.core.durable.approvals import HOOK_PREFIX

@@ -11,7 +11,7 @@ from callboard.control.commands import this_user
 from callboard.core.checks import name_of
 from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.durable import restarts
-from callboard.core.durable.inbox import box_in, reader_id
+from callboard.core.durable.inbox import inbox_id_in, reader_id
 from callboard.core.durable.refusals import refused_among
 from callboard.core.durable.restarts import StoredJob, digest_of, job_of
 from callboard.core.durable.steps import step_name
@@ -82,8 +82,8 @@ def cautions(action: BulkAction, preview: BulkReport) -> list[str]:
 
 def new_fork_id(job_id: str, seed: str = "") -> str:
     """Return an id for a fork. It must not look generated: the first run of such a job reads no history."""
-    box, seed = box_in(job_id), seed or new_job_id()
-    return f"fork-{seed}" if box == job_id else reader_id(box, seed)  # a reader's fork is a reader
+    inbox_id, seed = inbox_id_in(job_id), seed or new_job_id()
+    return f"fork-{seed}" if inbox_id == job_id else reader_id(inbox_id, seed)  # a reader's fork is a reader
 
 
 def restart_job(store: JobStore, action: Action, job_id: str, step: str | None, *, fork_id: str | None = None,

@@ -49,8 +49,8 @@ def chat_history(max_bytes: int = 200_000) -> Generator[list[ai.ModelMessage]]:
     history = ModelMessagesTypeAdapter.validate_json(steps.state().get(_KEY, b"[]"))
     entity = steps.load_state()
     steps.load()
-    turn_id = steps.memory.chat_turn.get() or uuid.uuid4().hex
-    steps.memory.chat_turn.set(turn_id)
+    turn_id = steps.history.chat_turn.get() or uuid.uuid4().hex
+    steps.history.chat_turn.set(turn_id)
     if _KEY not in entity.kept:  # this job's earlier runs are replayed
         history = [one for one in history if (one.metadata or {}).get(_TURN) != turn_id]
     history, is_finished = _latest(history, max_bytes), False

@@ -19,7 +19,7 @@ from callboard.core.limits.key_capacity import BATCH
 from callboard.core.limits.permits import PREFETCHED
 from callboard.core.limits.prefetch import key_to_hand_over
 from callboard.core.limits.stored_admission import job_with_turn
-from callboard.core.limits.wait_lists import about_of, key_of_list, serial_key, serial_of_list
+from callboard.core.limits.wait_lists import key_of_list, serial_key, serial_of_list, spec_of
 from callboard.core.limits.wait_reason import WaitingJob, describe_turn
 from callboard.core.monitoring.family import ChildView, describe_progress
 from callboard.core.monitoring.waits import key_waits, read_keys
@@ -48,7 +48,7 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
     """Explain a job's state. See `backlogs_s` for `history`, `WaitContext` for `hints`. Raises StoreUnavailable."""
     store = client.store
     (counts,) = store.counts([row.queue])
-    unroutable = (store.unroutable_jobs() if row.state is JobState.DELAYED and is_unroutable(row.line)
+    unroutable = (store.unroutable_jobs() if row.state is JobState.DELAYED and is_unroutable(row.list_name)
                   else UnroutableJobs())
     now_ms = store.store_now_ms()
     ends_s = backlogs_s(store, [counts], now_ms, history).get(row.queue) if row.state is JobState.READY else None
@@ -70,7 +70,7 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
     if messages := read_inbox(store, row).summary:
         reason = reason._replace(sentence=f"{reason.sentence}; {messages}")
     if row.state in LIVE and row.state is not JobState.WAITING and (holder := _turn_before(store, row)):  # a follower
-        return reason._replace(code="serial", sentence=describe_turn(serial_key(row.gate) or "", holder))
+        return reason._replace(code="serial", sentence=describe_turn(serial_key(row.key_spec) or "", holder))
     if reason.code == "no_leader" and around.sessions:
         with suppress(QueueError):  # the cluster backend is unavailable: the nodes report that
             if trouble := client.trouble():
@@ -81,7 +81,8 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
 
 def _with_refused(store: JobStore, row: JobRecord, around: WaitContext, reason: Reason) -> Reason:
     """Add the refused job that this one waits for: a descendant, a job of its workflow, or its serial key's holder."""
-    awaited = {each.box for each in around.asleep.waits if each.what is WaitKind.JOB} if around.asleep else set[str]()
+    awaited = {each.mailbox_id
+               for each in around.asleep.waits if each.what is WaitKind.JOB} if around.asleep else set[str]()
     if around.plan is not None and around.asleep is None:
         awaited.add(flow_of(row.id))
     if around.waiting is not None and around.waiting.turn:
@@ -111,7 +112,7 @@ def _asleep(store: JobStore, row: JobRecord) -> Sleeper | None:
         with suppress(CodecError):  # without the payload key, a step's pause is shown as a sleep
             pausing = (did for did in read_steps(store, row.id) if did.attempts and not did.done)
             one = one._replace(attempts={did.name: did.attempts for did in pausing})
-    children = [ChildView(each.box, each.name, "waiting") for each in one.waits
+    children = [ChildView(each.mailbox_id, each.name, "waiting") for each in one.waits
                 if each.what is WaitKind.JOB][:NAMED_MAX]
     return one._replace(progress={child.id: describe_progress(child) for child in with_progress(store, children)})
 
@@ -120,30 +121,31 @@ def _key_ahead_of(store: JobStore, row: JobRecord) -> str:
     """Return the key that a prefetched job waits for; empty for any other job."""
     if row.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
         return ""
-    return next((key_to_hand_over(one.about) or "" for one in store.holders([row.id]) if one.place == PREFETCHED), "")
+    return next((key_to_hand_over(one.key_spec) or "" for one in store.holders([row.id]) if one.position == PREFETCHED),
+                "")
 
 
 def _turn_before(store: JobStore, row: JobRecord) -> str:
     """Return the id of another job that has the turn of this one's serial key; empty if there is none."""
-    key = serial_key(row.gate)
+    key = serial_key(row.key_spec)
     holder = None if key is None else job_with_turn(store, key)
     return "" if holder is None or holder == row.id else holder
 
 
 def _waiting_job(store: JobStore, row: JobRecord) -> WaitingJob | None:
     """Return the job's position in an admission wait list. A workflow's job has none while it waits for its step."""
-    if not row.line.startswith(FOR_ADMISSION):
+    if not row.list_name.startswith(FOR_ADMISSION):
         return None
-    first = store.first_waiters(row.line, BATCH)
+    first = store.first_waiters(row.list_name, BATCH)
     ahead = next((at for at, one in enumerate(first) if one.id == row.id), len(first))
-    own = about_of(first[ahead].about).keys if ahead < len(first) else ()
-    key = key_of_list(row.line) or ""
+    own = spec_of(first[ahead].key_spec).keys if ahead < len(first) else ()
+    key = key_of_list(row.list_name) or ""
     keys = read_keys(store, filter(None, (key, *own)))
-    others = [about_of(head[0].gate or b"").cost(key) for wait_list, head in key_waits(store, key).heads.items()
-              if head and wait_list != row.line and key_of_list(wait_list) == key] if key else []
-    return WaitingJob(row.line, row.place, list(keys.rows.values()), ahead, own,
-                      _turn_before(store, row) if serial_of_list(row.line) else "",
-                      about_of(row.gate or b"").cost(key), about_of(first[0].about if first else b"").cost(key),
+    others = [spec_of(head[0].key_spec or b"").cost(key) for wait_list, head in key_waits(store, key).heads.items()
+              if head and wait_list != row.list_name and key_of_list(wait_list) == key] if key else []
+    return WaitingJob(row.list_name, row.position, list(keys.rows.values()), ahead, own,
+                      _turn_before(store, row) if serial_of_list(row.list_name) else "",
+                      spec_of(row.key_spec or b"").cost(key), spec_of(first[0].key_spec if first else b"").cost(key),
                       max(others, default=1))
 
 

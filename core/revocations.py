@@ -14,9 +14,9 @@ REVOKED: Final = "revoked"
 
 def revoke(store: KvStore, name: str, until_ms: int) -> None:
     """Durably void all tokens of this name that were issued up to an instant."""
-    store.apply_changes([Change([Put(REVOKED, name, b"", place=until_ms)])], durable=True)
+    store.apply_changes([Change([Put(REVOKED, name, b"", position=until_ms)])], durable=True)
 
 
 def read_revocations(store: KvStore) -> dict[str, int]:
     """Return, by name, the instant up to which issued tokens are void."""
-    return {entry.id: entry.place for entry in store.read_entries([InList(REVOKED)]).entries[0]}
+    return {entry.id: entry.position for entry in store.read_entries([InList(REVOKED)]).entries[0]}

@@ -26,7 +26,7 @@ from callboard.core.limits.stored_admission import (
     holders_now,
 )
 from callboard.core.limits.stored_stops import tidy_stops
-from callboard.core.limits.wait_lists import about_of, serial_of_list, unpack_joined
+from callboard.core.limits.wait_lists import serial_of_list, spec_of, unpack_joined
 from callboard.core.records import ADMITTED, GONE, AdmissionStep, JobState, LimitedRow
 from callboard.core.scheduling.opening_hours import closed_of, openings
 from callboard.core.storage.change_feed import LIMITED
@@ -108,8 +108,8 @@ class AdmissionControl:
         if self._admission is None or not self._is_used:
             return []
         lists = self._admission.waiting.lengths
-        return [Waiters(line, HEAD_JOBS) for line in ("", *(lists if len(lists) <= HEAD_LISTS_MAX else ()))
-                if line != ADMIT_LATER]
+        return [Waiters(list_name, HEAD_JOBS) for list_name in ("", *(lists if len(lists) <= HEAD_LISTS_MAX else ()))
+                if list_name != ADMIT_LATER]
 
     def can_wait(self, feed: Iterable[JobChange], now_ms: int, until_ms: int) -> bool:
         """Return whether no job would be admitted until then, whether or not these changes are processed."""
@@ -171,7 +171,7 @@ class AdmissionControl:
         if (self._admission is None or self._doubtful or self._delayed or self._keys.unchecked
                 or admission.serial.has_more or self._keys.is_due(admission, now_ms)):
             return True
-        enlisted = any(step.line not in {ADMITTED, GONE} for step in steps)
+        enlisted = any(step.list_name not in {ADMITTED, GONE} for step in steps)
         return enlisted or ((bool(steps) or emptied) and admission.has_room(now_ms))
 
     def _clean_up(self, admission: Admission, epoch: Epoch, now_ms: int) -> None:
@@ -230,12 +230,12 @@ class AdmissionControl:
         spent = admission.capacity.spent()
         if feed or steps or spent:
             self._keys.wrote_windows(len(spent))
-            admitted = [step for step in steps if step.line == ADMITTED != step.row.line]
+            admitted = [step for step in steps if step.list_name == ADMITTED != step.row.list_name]
             write = RoundWrite(
                 admission_changes(admission.version, [one.n for one in feed], steps, spent),
-                Counter(about_of(step.row.about).queue for step in admitted), route=admission.plan,
+                Counter(spec_of(step.row.key_spec).queue for step in admitted), route=admission.plan,
                 needs_survey=len(admitted) > (0 if admission.serial.waiting or admission.prefetch.keys else 1),
-                permits=tuple((step.row.id, step.row.about) for step in admitted if step.place == FREE))
+                permits=tuple((step.row.id, step.row.key_spec) for step in admitted if step.position == FREE))
             receipt = admission_receipt(steps, self._answered(writer, write))
             self._counter.count(steps, receipt.moved)
             if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
@@ -260,10 +260,11 @@ class AdmissionControl:
         moved = {step.row.id for step in decided}
         joined = _lowest_positions({}, decided)
         for part in _requests(admission.wants(now_ms, self._slots_of(now_ms, at_once=admission.resting))):
-            is_known = all(line in known and (jobs <= HEAD_JOBS or len(known[line]) < HEAD_JOBS) for line, jobs in part)
-            heads = [known[line][:jobs] for line, jobs in part] if is_known else heads_of(self._store, part)
+            is_known = all(list_name in known and (jobs <= HEAD_JOBS or len(known[list_name]) < HEAD_JOBS)
+                           for list_name, jobs in part)
+            heads = [known[list_name][:jobs] for list_name, jobs in part] if is_known else heads_of(self._store, part)
             self._keys.load_rows(admission, (row for row in chain(*heads)
-                                             if row.line != ADMIT_LATER or row.place <= now_ms), now_ms)
+                                             if row.list_name != ADMIT_LATER or row.position <= now_ms), now_ms)
             for (wait_list, jobs), rows in zip(part, heads, strict=True):
                 if wait_list not in joined:  # otherwise this round adds jobs that the read missed
                     admission.waiting.seen(wait_list, jobs, len(rows))
@@ -272,7 +273,7 @@ class AdmissionControl:
                     if rows and (rows[0].id in moved or wait_list in joined):
                         admission.serial.reopen(key)
                 elif wait_list == ADMIT_LATER:  # skip none: the first job that is not due sets the next check
-                    begun = begun_among(self._store, [row.id for row in rows if row.place <= now_ms])
+                    begun = begun_among(self._store, [row.id for row in rows if row.position <= now_ms])
                     new = admission.admit(_settled(rows, moved, joined.get(wait_list)), now_ms, begun)
                 else:
                     new = admission.admit([row for row in rows if row.id not in moved], now_ms)
@@ -382,13 +383,13 @@ def _not_running(holders: Iterable[tuple[LimitedRow, JobState]]) -> Iterator[Lim
 def _lowest_positions(positions: dict[str, int], steps: Iterable[AdmissionStep]) -> dict[str, int]:
     """Add to `positions` the lowest position at which these steps join each wait list, and return it."""
     for step in steps:
-        positions[step.line] = min(step.place, positions.get(step.line, step.place))
+        positions[step.list_name] = min(step.position, positions.get(step.list_name, step.position))
     return positions
 
 
 def _settled(rows: Iterable[LimitedRow], moved: Container[str], joins_at: int | None) -> list[LimitedRow]:
     """Return a wait list's first jobs, up to where this round changes it."""
-    return list(takewhile(lambda row: row.id not in moved and (joins_at is None or row.place < joins_at), rows))
+    return list(takewhile(lambda row: row.id not in moved and (joins_at is None or row.position < joins_at), rows))
 
 
 def _gather_s(admission: Admission, steps: Iterable[AdmissionStep]) -> float:
@@ -438,7 +439,7 @@ def _steps_for_changes(admission: Admission, rows: Mapping[str, LimitedRow], cha
                 steps[step.row.id] = step
         if row is None or one.state is JobState.RUNNING:
             continue
-        if row.id in steps and (one.state in LIVE or steps[row.id].line == GONE):  # an end overrules a pause
+        if row.id in steps and (one.state in LIVE or steps[row.id].list_name == GONE):  # an end overrules a pause
             continue
         if one.state is STARTED:
             if step := admission.started(row, now_ms):

@@ -6,14 +6,14 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.framework.base import DISPATCHER
-from callboard.core.durable.events import Call, call_in, put_call
+from callboard.core.durable.events import WakeRequest, call_in, put_call
 from callboard.core.durable.inbox import (
     BY_QUEUE,
     READER,
     Inbox,
     ask_job,
     ask_messages,
-    box_in,
+    inbox_id_in,
     put_job,
     reader_id,
     stored_job,
@@ -40,50 +40,51 @@ _RETRY_MS: Final = 10_000
 _ENDED_READER: Final = LIMITED + READER
 
 
-def boxes_to_check(found: FlowChanges) -> list[str]:
+def inboxes_to_check(found: FlowChanges) -> list[str]:
     """Return the boxes whose readers have ended, and those whose postponed check is due."""
     ids = [one.job_id.removeprefix(LIMITED) for one in found.feed
            if one.job_id.startswith(_ENDED_READER) and one.state not in LIVE]
-    ids += [call.box for entry in found.calls if entry.id.startswith(READER) and entry.place <= found.now_ms
+    ids += [call.mailbox_id for entry in found.calls if entry.id.startswith(READER) and entry.position <= found.now_ms
             and (call := call_in(entry)) is not None and not call.name]
-    return sorted(set(map(box_in, ids)))
+    return sorted(set(map(inbox_id_in, ids)))
 
 
-def check_inboxes(store: JobStore, epoch: Epoch, boxes: Sequence[str]) -> tuple[int, list[Logged]]:
+def check_inboxes(store: JobStore, epoch: Epoch, inbox_ids: Sequence[str]) -> tuple[int, list[Logged]]:
     """Act on those of these inboxes whose reader has ended. Return how many were changed, and the events to log."""
     changed, errors = 0, dict[str, str]()
-    for part in in_parts(boxes, _BATCH):
+    for part in in_parts(inbox_ids, _BATCH):
         changed += _apply(store, epoch, _decide(store, part, errors), errors)
     if errors:
-        later = [put_call(Call(reader, ""), _RETRY_MS * bool(error)) for reader, error in errors.items()]
+        later = [put_call(WakeRequest(reader, ""), _RETRY_MS * bool(error)) for reader, error in errors.items()]
         store.apply_changes([Change(later, notify=[TOPIC])], epoch)
     return changed, [("dispatcher.reader_delayed", {"job": reader, "error": error})
                      for reader, error in errors.items() if error]
 
 
-def _decide(store: JobStore, boxes: Sequence[str], errors: dict[str, str]) -> dict[str, Change]:
+def _decide(store: JobStore, inbox_ids: Sequence[str], errors: dict[str, str]) -> dict[str, Change]:
     """Return the changes by reader. The messages are read last, when their reader can take no more."""
-    lists = store.read_entries([InList(INBOX, box) for box in boxes]).entries
-    inboxes = {one.head.reader if one.head else one.box: one for one in map(Inbox, boxes, lists)
+    lists = store.read_entries([InList(INBOX, inbox_id) for inbox_id in inbox_ids]).entries
+    inboxes = {one.head.reader if one.head else one.inbox_id: one for one in map(Inbox, inbox_ids, lists)
                if one.versions or one.waiter}
     states = states_of(store, list(inboxes))
     ended = {reader: one for reader, one in inboxes.items()
              if states.get(reader) not in (LIVE if one.is_of_key else LIVE | FINISHED)}
-    asks = [ask for one in ended.values() for ask in (ask_messages(one.box, 1), ask_job(one.box))]
+    asks = [ask for one in ended.values() for ask in (ask_messages(one.inbox_id, 1), ask_job(one.inbox_id))]
     found, changes = store.read_entries(asks).entries if asks else (), dict[str, Change]()
     for (reader, inbox), oldest, stored in zip(ended.items(), found[::2], found[1::2], strict=True):
         if not (inbox.is_of_key and (oldest or inbox.continues(states.get(reader)))):
             changes[reader] = inbox.close()
             continue
         try:
-            job = replace(stored_job(stored), id=reader_id(inbox.box, f"{reader} {inbox.versions.get(inbox.box)}"))
+            job = replace(stored_job(stored),
+                          id=reader_id(inbox.inbox_id, f"{reader} {inbox.versions.get(inbox.inbox_id)}"))
         except CodecError as error:
             errors[reader] = error.message
         else:
             start = inbox.start_reader(job, oldest[0].id if oldest else "", states.get(reader))
             # Written with each reader, so that it keeps no old payload key in use. A post may have named another job.
-            changes[reader] = start._replace(writes=[*start.writes, put_job(inbox.box, job)],
-                                             expects=[*start.expects, Expect(MAIL, inbox.box, stored[0].version)])
+            changes[reader] = start._replace(writes=[*start.writes, put_job(inbox.inbox_id, job)],
+                                             expects=[*start.expects, Expect(MAIL, inbox.inbox_id, stored[0].version)])
     tags.index(store, [job for change in changes.values() for job in change.jobs])
     return changes
 
@@ -113,8 +114,9 @@ class InboxSweep:
         """Check a page. Return whether more follow, and whether it had such an inbox. Store errors propagate."""
         found = self._parts.store.read_entries([Scan(INBOX, _BATCH, self._cursor)])
         self._cursor = found.cursor
-        boxes = {one.id.removeprefix(BY_QUEUE) if one.id.startswith(BY_QUEUE) else one.line for one in found.entries[0]}
-        changed, logged = check_inboxes(self._parts.store, epoch, sorted(boxes))
+        inbox_ids = {one.id.removeprefix(BY_QUEUE) if one.id.startswith(BY_QUEUE) else one.list_name
+                     for one in found.entries[0]}
+        changed, logged = check_inboxes(self._parts.store, epoch, sorted(inbox_ids))
         for event, fields in logged:
             self._parts.emit(DISPATCHER, event, **fields)
         return found.cursor is not None, changed > 0

@@ -43,7 +43,7 @@ class KeptTurns:
         is_refused = Mark.REFUSED in saga.facts.marks and Mark.KEEPS_TURN in saga.facts.marks
         if is_ending or is_refused:
             self._over.discard(job_id)
-        elif Mark.KEEPS_TURN in saga.facts.marks or (saga.job is not None and serial_key(saga.job.gate)):
+        elif Mark.KEEPS_TURN in saga.facts.marks or (saga.job is not None and serial_key(saga.job.key_spec)):
             self._over.add(job_id)
         (self._replaced.add if is_ending and saga.is_replaced else self._replaced.discard)(job_id)
         self._waiting.pop(job_id, None)
@@ -82,7 +82,7 @@ class KeptTurns:
         rows = self._rows(list(candidates))
         self._keys.load_rows(admission, rows, now_ms)
         for row in rows:
-            if (key := serial_of_list(row.line)) is not None and self._is_kept(admission, key):
+            if (key := serial_of_list(row.list_name)) is not None and self._is_kept(admission, key):
                 steps.append(admission.lend_turn(key, row, now_ms))
                 del candidates[row.id][row.id]
         return steps
@@ -92,5 +92,5 @@ class KeptTurns:
         return first.endswith(KEPT) or (first in self._replaced and first not in admission.inside)
 
     def _rows(self, job_ids: Sequence[str]) -> list[LimitedRow]:
-        return [LimitedRow(job.id, job.line, job.place, job.gate or b"")
+        return [LimitedRow(job.id, job.list_name, job.position, job.key_spec or b"")
                 for part in in_parts(job_ids) for job in self._store.records(part)]

@@ -8,7 +8,7 @@ from callboard.core.kv.store import scan
 from callboard.core.kv.values import Scan
 from callboard.core.leader.check_budget import CheckBudget
 from callboard.core.limits import stored_admission as stored
-from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.wait_lists import spec_of
 from callboard.core.storage.job_states import IDS_MAX, in_parts
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ class KeyLoader:
     def load_rows(self, admission: Admission, rows: Iterable[LimitedRow], now_ms: int) -> None:
         """Load all that decisions on these jobs need."""
         if admission.capacity.loaded.is_partial or admission.serial.loaded.is_partial:
-            specs = {row.id: about_of(row.about) for row in rows}
+            specs = {row.id: spec_of(row.key_spec) for row in rows}
             self._load_capacity(admission, (key for spec in specs.values() for key in spec.keys), now_ms)
             self.load_serial(admission, (spec.serial for spec in specs.values() if spec.serial), specs)
 

@@ -67,8 +67,8 @@ class OutlierDetector:
         entries, stored = found.entries
         nodes = {view.session: view.info.node for view in sessions}
         self._load(entries, now_s - found.now_ms / 1000, nodes)
-        self._from_ms = entries[-1].place if len(entries) == _READ_MAX else found.now_ms - _OVERLAP_MS
-        is_inherited = any(one.place != epoch.number for one in stored)
+        self._from_ms = entries[-1].position if len(entries) == _READ_MAX else found.now_ms - _OVERLAP_MS
+        is_inherited = any(one.position != epoch.number for one in stored)
         listed = outliers_in(stored)
         self._suspects = outliers.judge(self._suspects, self._reports, sessions, now_s, {
             ((SessionId(one.session), one.pool), one.name) for one in listed if is_inherited and one.ejected})
@@ -86,7 +86,7 @@ class OutlierDetector:
         for entry in entries:
             if self._versions.get(entry.id) != entry.version:
                 try:
-                    key, report = report_in(entry, entry.place / 1000 + offset_s)
+                    key, report = report_in(entry, entry.position / 1000 + offset_s)
                 except CodecError as error:
                     self._parts.emit(DISPATCHER, "dispatcher.report_unreadable", error=str(error))
                 else:

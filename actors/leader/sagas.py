@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.durable import ending, sagas
 from callboard.core.durable.dependents import dependents_among, drop_dependent, drop_mark, put_dependent, put_mark
 from callboard.core.durable.ending import Dependent, Mark, Phase, Role
-from callboard.core.durable.events import Call, put_call
+from callboard.core.durable.events import WakeRequest, put_call
 from callboard.core.durable.refusals import end_refusal
 from callboard.core.durable.sagas import read_due
 from callboard.core.errors import CodecError, Conflict, QueueFull
@@ -84,7 +84,7 @@ class _Check:
             return end_refusal(job_id, self.saga.facts.state, self.unchanged,
                                RETURNED if decision.phase is Phase.FORGET else None)
         if decision.phase is Phase.CLOSE:
-            wake = [put_call(Call(job_id, ""))] * self.saga.is_replaced
+            wake = [put_call(WakeRequest(job_id, ""))] * self.saga.is_replaced
             return Change([Drop(SAGA, job_id), Sweep(UNDO, job_id), *wake], self.unchanged)
         writes: list[Put | Drop] = [self._next_check(), *(drop_dependent(one.dependent) for one in decision.release)]
         if decision.release:
@@ -106,7 +106,7 @@ class _Check:
         if saga.job is not None and saga.facts.is_live:
             return put_saga(self.job_id, min(after_ms, sagas.next_check_ms(saga.job, self._now_ms)))
         if phase is Phase.KEEP:  # a fixed position, or it would stay ahead of the scan that checks it
-            return Put(SAGA, self.job_id, b"" if self.is_undone else RETURNED, place=NUMBER_MAX >> 1)
+            return Put(SAGA, self.job_id, b"" if self.is_undone else RETURNED, position=NUMBER_MAX >> 1)
         return put_saga(self.job_id, after_ms, b"" if self.is_undone else RETURNED)
 
     def undo(self, store: JobStore, epoch: Epoch) -> bool:

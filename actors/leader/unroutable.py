@@ -88,8 +88,8 @@ class Rerouter:
 
     def _again_s(self, found: UnroutableJobs, plan: Plan) -> float:
         """Return the next interval, doubled whenever a group has not shrunk since jobs were assigned from it."""
-        jobs = {group.line: group.jobs for group in found.groups}
-        given = {order.line: jobs[order.line] for order in plan.reroutes}
+        jobs = {group.list_name: group.jobs for group in found.groups}
+        given = {order.list_name: jobs[order.list_name] for order in plan.reroutes}
         back = any(self._given.get(wait_list, unroutable.GROUP_COUNT_MAX) <= count < unroutable.GROUP_COUNT_MAX
                    for wait_list, count in given.items())
         self._wait_s = next_pause_s(self._wait_s, AGAIN_S, self._pause_s) if back else AGAIN_S
@@ -100,7 +100,7 @@ class Rerouter:
 
     def _offers(self, found: UnroutableJobs, now_s: float) -> frozenset[str]:
         """Return the wait lists with unmatched arguments that are due for a try on any node that defines the job."""
-        unfit = {group.line for group in found.groups if group.need}
+        unfit = {group.list_name for group in found.groups if group.need}
         self._offered_s = {wait_list: self._offered_s.get(wait_list, now_s) for wait_list in unfit}
         offers = frozenset(wait_list
                            for wait_list, offered_s in self._offered_s.items() if now_s - offered_s >= OFFER_S)
@@ -111,12 +111,12 @@ class Rerouter:
         """Log each group that no node can run, once until that changes."""
         unknown = unroutable.unknown(found, survey.sessions)
         for group in unknown:
-            if group.line not in self._logged:
+            if group.list_name not in self._logged:
                 what = unroutable.missing(found, survey.sessions, group)
                 more = {"needs": f"{A_FUNCTION}{in_words(group.need)}"} if what == "unfit" else {}
                 self._parts.emit(DISPATCHER, _MISSING[what], name=group.name, queue=group.queue,
                                  jobs=group.jobs, **more)
-        self._logged = frozenset(group.line for group in unknown)
+        self._logged = frozenset(group.list_name for group in unknown)
 
 
 def with_needs(store: JobStore, found: UnroutableJobs, sessions: Iterable[SessionView],
@@ -132,13 +132,13 @@ def with_needs(store: JobStore, found: UnroutableJobs, sessions: Iterable[Sessio
     seen = {} if seen is None else seen
     needs: dict[str, str] = {}
     for group in unroutable.unexplained(found, sessions):
-        wait_list = group.line
+        wait_list = group.list_name
         if wait_list not in seen:
             page = store.in_order(JobState.DELAYED, group.queue, 1, PageMark(0, 0, wait_list)).jobs
-            if not page or page[0].line != wait_list:  # they have just gone
+            if not page or page[0].list_name != wait_list:  # they have just gone
                 continue
             seen[wait_list] = awaited(page[0])
         needs[wait_list] = seen[wait_list]
     if not any(needs.values()):
         return found
-    return found._replace(groups=tuple(group._replace(need=needs.get(group.line, "")) for group in found.groups))
+    return found._replace(groups=tuple(group._replace(need=needs.get(group.list_name, "")) for group in found.groups))

@@ -7,7 +7,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.kv.values import Change
-from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.wait_lists import spec_of
 from callboard.core.limits.waiter_counts import Names, erased_among, put_counts, tenants_of, waiter_groups
 from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.rollups import KeyUse
@@ -52,8 +52,8 @@ class WaiterCounter:
     def count(self, steps: Iterable[AdmissionStep], moved: Collection[str]) -> None:
         """Count the jobs that these steps admitted."""
         for step in steps:
-            if step.line == ADMITTED != step.row.line and step.row.id in moved:
-                self._began.update({self._names.of(key) for key in about_of(step.row.about).keys})
+            if step.list_name == ADMITTED != step.row.list_name and step.row.id in moved:
+                self._began.update({self._names.of(key) for key in spec_of(step.row.key_spec).keys})
 
     def drop_erased(self, feed: Iterable[JobChange]) -> None:
         """Forget the counts of the keys that were erased."""

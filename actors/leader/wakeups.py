@@ -6,9 +6,17 @@ from itertools import chain
 from typing import TYPE_CHECKING
 
 from callboard.core.durable.children import parents_of
-from callboard.core.durable.events import Awaited, Call, WaitKind, call_in, put_awaits, waiter_of
+from callboard.core.durable.events import Awaited, WaitKind, WakeRequest, call_in, put_awaits, waiter_of
 from callboard.core.durable.sleepers import is_asleep
-from callboard.core.durable.wakeups import Seen, after_call, called, calls_for_parents, only_with, stays, wake_up
+from callboard.core.durable.wakeups import (
+    WakeSnapshot,
+    after_call,
+    called,
+    calls_for_parents,
+    only_with,
+    stays,
+    wake_up,
+)
 from callboard.core.kv.kinds import AWAITS, WAKES
 from callboard.core.kv.values import Change, Drop, InList
 from callboard.core.leader.round_writes import RoundWrite
@@ -30,10 +38,10 @@ if TYPE_CHECKING:
 
 def wake(store: FlowStore, writer: RoundWriter, found: FlowChanges) -> None:
     """Add to a round the wake-up calls that are due, and those for the parents of children that have ended."""
-    due = {entry: call_in(entry) for entry in found.calls if entry.place <= found.now_ms}
+    due = {entry: call_in(entry) for entry in found.calls if entry.position <= found.now_ms}
     parents = calls_for_parents(found.feed) + _calls_after_purge(store, writer.epoch, found)
     meant = waiters(store, [*filter(None, due.values()), *parents])
-    calls: list[tuple[KvEntry | None, Call]] = [(entry, call) for entry, call in due.items() if call is not None]
+    calls: list[tuple[KvEntry | None, WakeRequest]] = [(entry, call) for entry, call in due.items() if call is not None]
     calls += [(None, call) for call in parents if meant[call]]
     if unreadable := [Drop(WAKES, entry.id) for entry, call in due.items() if call is None]:
         writer.add(RoundWrite((Change(unreadable),)))
@@ -55,7 +63,7 @@ def wake(store: FlowStore, writer: RoundWriter, found: FlowChanges) -> None:
     writer.add(RoundWrite(tuple(changes), readies_others=bool(delayed)))
 
 
-def with_parents(store: FlowStore, write: RoundWrite, ends: Mapping[Call, Change], now_ms: int) -> RoundWrite:
+def with_parents(store: FlowStore, write: RoundWrite, ends: Mapping[WakeRequest, Change], now_ms: int) -> RoundWrite:
     """Add to a write the wake-ups of the parents whose children it ends. The change feed covers any that it misses."""
     if not (meant := {call: some for call, some in waiters(store, list(ends)).items() if some}):
         return write
@@ -66,15 +74,16 @@ def with_parents(store: FlowStore, write: RoundWrite, ends: Mapping[Call, Change
     return RoundWrite((*write.changes, *wakeups.values()), readies_others=write.readies_others or has_delayed)
 
 
-def waiters(store: FlowStore, calls: Sequence[Call]) -> dict[Call, list[KvEntry]]:
+def waiters(store: FlowStore, calls: Sequence[WakeRequest]) -> dict[WakeRequest, list[KvEntry]]:
     """Return the `awaits` entries that each call is meant for."""
     waiting: dict[str, Sequence[KvEntry]] = {}
-    for boxes in in_parts(list(dict.fromkeys(call.box for call in calls)), CALLS_MAX):
-        waiting.update(zip(boxes, store.read_entries([InList(AWAITS, box) for box in boxes]).entries, strict=True))
-    return {call: called(call, waiting[call.box]) for call in calls}
+    for mailbox_ids in in_parts(list(dict.fromkeys(call.mailbox_id for call in calls)), CALLS_MAX):
+        waiting.update(zip(mailbox_ids, store.read_entries([InList(AWAITS, mailbox_id)
+                                                            for mailbox_id in mailbox_ids]).entries, strict=True))
+    return {call: called(call, waiting[call.mailbox_id]) for call in calls}
 
 
-def _calls_after_purge(store: FlowStore, epoch: Epoch, found: FlowChanges) -> list[Call]:
+def _calls_after_purge(store: FlowStore, epoch: Epoch, found: FlowChanges) -> list[WakeRequest]:
     """Return calls for the parents of purged children. Their waits went with those, and are written again."""
     gone = {one.job_id for one in found.feed if one.state is JobState.FORGOTTEN}
     links = parents_of(store, [row.flow for row in found.flows
@@ -84,14 +93,15 @@ def _calls_after_purge(store: FlowStore, epoch: Epoch, found: FlowChanges) -> li
                if job.state is JobState.RUNNING or is_asleep(job)]
     if parents:
         waits = [Awaited(WaitKind.JOB, names[job_id], found.now_ms, None, job_id) for job_id in parents]
-        store.apply_changes([Change([put_awaits(one.box, one, number=-1)], owner=one.box) for one in waits], epoch)
-    return [Call(job_id, "") for job_id in parents]
+        store.apply_changes([Change([put_awaits(one.mailbox_id, one, number=-1)], owner=one.mailbox_id)
+                             for one in waits], epoch)
+    return [WakeRequest(job_id, "") for job_id in parents]
 
 
-def _seen(store: FlowStore, meant: Mapping[Call, Sequence[KvEntry]], now_ms: int) -> Seen:
+def _seen(store: FlowStore, meant: Mapping[WakeRequest, Sequence[KvEntry]], now_ms: int) -> WakeSnapshot:
     """Read the states of the calls' mailbox owners and waiters."""
-    job_ids = [*(call.box for call in meant), *(waiter_of(one) for some in meant.values() for one in some)]
+    job_ids = [*(call.mailbox_id for call in meant), *(waiter_of(one) for some in meant.values() for one in some)]
     states = states_of(store, list(dict.fromkeys(job_ids)))
     delayed = [job_id for job_id, state in states.items() if state is JobState.DELAYED]
     holders = holds_of(store, delayed)
-    return Seen(now_ms, states, holders)
+    return WakeSnapshot(now_ms, states, holders)

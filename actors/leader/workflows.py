@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from callboard.actors.framework.base import DISPATCHER
 from callboard.actors.leader.admission import GATHER_S, AdmissionControl
-from callboard.actors.leader.inboxes import boxes_to_check, check_inboxes
+from callboard.actors.leader.inboxes import check_inboxes, inboxes_to_check
 from callboard.actors.leader.round_writer import RoundWriter
 from callboard.actors.leader.sagas import Logged, check_sagas, follow_dependents
 from callboard.actors.leader.wakeups import waiters, wake, with_parents
@@ -123,12 +123,12 @@ def _process(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges, adm
              checks: RoutineChecks | None, *, assign: Assign | None = None) -> Advanced:
     """Decide on what a round has read, and store that in one write. With `assign`, it also assigns jobs."""
     writer, logged = RoundWriter(store, epoch, assign), list[Logged]()
-    if boxes := boxes_to_check(found):  # before their ends are acknowledged, and their wake-up requests deleted
-        logged = check_inboxes(cast("JobStore", store), epoch, boxes)[1]
+    if inbox_ids := inboxes_to_check(found):  # before their ends are acknowledged, and their wake-up requests deleted
+        logged = check_inboxes(cast("JobStore", store), epoch, inbox_ids)[1]
     wake(store, writer, found)  # no later than the acknowledgement of a child's end
     done = _advance_flows(store, writer, limit, found, checks)
     asked = [one for one in found.feed if one.job_id.startswith(LIMITED)]
-    goes_on = done.goes_on or bool(boxes)
+    goes_on = done.goes_on or bool(inbox_ids)
     if admission is not None and (asked or admission.is_due(found.now_ms)):
         goes_on |= admission.advance(writer, asked, more=found.more, read_ms=found.now_ms, heads=found.heads)
     writer.flush()
@@ -136,7 +136,7 @@ def _process(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges, adm
         checks.check_sagas(cast("JobStore", store), epoch)
     if found.saga_ms is not None and found.saga_ms <= found.now_ms:
         logged += check_sagas(cast("JobStore", store), epoch, None if admission is None else admission.kept_turns)
-    due_ms = [*(call.place for call in found.calls[:1]), *([] if found.saga_ms is None else [found.saga_ms])]
+    due_ms = [*(call.position for call in found.calls[:1]), *([] if found.saga_ms is None else [found.saga_ms])]
     next_s = min(((at_ms - found.now_ms) / 1000 for at_ms in due_ms if at_ms > found.now_ms), default=None)
     return done._replace(ready=writer.ready, goes_on=goes_on or any(at_ms <= found.now_ms for at_ms in due_ms),
                          next_s=next_s, logged=logged)
@@ -160,7 +160,8 @@ def _advance_flows(store: FlowStore, writer: RoundWriter, limit: int, found: Flo
     changes = dict(zip((move.flow for move in updates), store.flow_changes(updates), strict=True))
     write = RoundWrite((*checks_now(store, sagas), *changes.values()),
                        readies_others=any(move.begin or move.retry or move.rerun for move in updates))
-    writer.add(with_parents(store, write, {call: changes[call.box] for call in early_calls(ended)}, found.now_ms))
+    writer.add(with_parents(store, write, {call: changes[call.mailbox_id] for call in early_calls(ended)},
+                            found.now_ms))
     if checks is not None:
         checks.count(found, updates)
     unfinished = frozenset(move.flow for move in moves if move.check_s == AGAIN_S)
@@ -227,7 +228,8 @@ class Flows:
                 self._parts.emit(DISPATCHER, "dispatcher.workflow_ended", job=flow, state=state)
         for event, fields in done.logged:
             self._parts.emit(DISPATCHER, event, **fields)
-        self._concluded = {call.box for call, parents in waiters(self._parts.store, early_calls(done.ended)).items()
+        self._concluded = {call.mailbox_id
+                           for call, parents in waiters(self._parts.store, early_calls(done.ended)).items()
                            if not parents}  # read after the write: a parent may have fallen asleep before it
         next_s = min(one for one in (self._admission.next_s, done.next_s, POLL_S) if one is not None)
         return 0.0 if done.goes_on else next_s
@@ -235,7 +237,7 @@ class Flows:
     def _defer_s(self, found: FlowChanges) -> float:
         """Return for how long these changes may wait for others; see `core/leader/deferred_acks.py`."""
         ends = (one for one in found.feed if one.job_id.startswith(LIMITED))
-        if (not may_defer(found, self._concluded) or boxes_to_check(found)
+        if (not may_defer(found, self._concluded) or inboxes_to_check(found)
                 or not self._admission.can_wait(ends, found.now_ms, found.now_ms + DEFER_MS)):
             return 0.0
         now_s = self._parts.clock.boot_s()

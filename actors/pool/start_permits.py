@@ -20,7 +20,7 @@ from callboard.core.limits.handover import Handover, PoolKeys, PoolTurns
 from callboard.core.limits.prefetch import key_to_hand_over
 from callboard.core.limits.start_permits import hand_over, return_permit, take_permits, tell_started
 from callboard.core.limits.stored_admission import PREFETCH_TOPIC
-from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.wait_lists import spec_of
 from callboard.core.messages import StartsAnswered
 from callboard.core.records import Completed, OutcomeKind, Step
 
@@ -78,7 +78,7 @@ class StartPermits:
         for token, (job, _) in self._waiting.items():
             if (key := key_to_hand_over(key_specs[job.id])) is not None:
                 self._keys.holds(token, key)
-            if serial := about_of(key_specs[job.id]).serial:
+            if serial := spec_of(key_specs[job.id]).serial:
                 self._turns.add(job.held, serial, "", now_s)
         return self.withdraw()
 

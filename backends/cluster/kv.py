@@ -291,7 +291,7 @@ class KvCluster(ClusterBase):
         entries = self._read(broadcasts.after(number, limit)).entries[0]
         if any(len(entry.data) > BROADCAST_MAX_BYTES for entry in entries):
             _LOG.warning("a broadcast in the cluster's database is over %s bytes: left out", BROADCAST_MAX_BYTES)
-        return [(entry.place, entry.data if len(entry.data) <= BROADCAST_MAX_BYTES else None) for entry in entries]
+        return [(entry.position, entry.data if len(entry.data) <= BROADCAST_MAX_BYTES else None) for entry in entries]
 
     def poll(self) -> tuple[object, float | None]:
         """Return the snapshot that watchers compare, and the seconds until the next expiry."""

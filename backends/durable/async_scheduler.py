@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.backends.durable import stops
 from callboard.backends.durable.async_batches import try_batched
 from callboard.backends.durable.step_calls import StepCall
-from callboard.backends.durable.step_memory import read_store_time, write_together
+from callboard.backends.durable.step_history import read_store_time, write_together
 from callboard.backends.interpreter.async_tasks import (
     Task,
     is_settled,
@@ -74,7 +74,7 @@ class Scheduler:
 
     def __init__(self, state: RunState, waits: JobWaits) -> None:
         """Bind the scheduler to the running loop."""
-        self._state, self._memory, self._waits = state, state.memory, waits
+        self._state, self._history, self._waits = state, state.history, waits
         self._loop = asyncio.get_running_loop()
         main = main_task.get()
         self._main = main if main is not None and main.get_loop() is self._loop else None  # None: the job's own loop
@@ -129,19 +129,19 @@ class Scheduler:
 
     async def begin_step(self, step: StepCall) -> None:
         """Wait for a step's first turn. A new step that has nothing to take turns with begins at once."""
-        if not self._is_loaded and self._memory.is_unread_and_empty:
-            self._is_loaded = self._memory.read_if_empty()
+        if not self._is_loaded and self._history.is_unread_and_empty:
+            self._is_loaded = self._history.read_if_empty()
         if self._is_loaded and not (step.has_outcome or step.may_block) and self._needs_no_turn():
             self._state.commit([step.name])
-            if not self._memory.is_dirty:
+            if not self._history.is_dirty:
                 self._timeouts.listeners[self._loop] = self._wake  # another task may yet set one around the step
                 return
         await self.turn(step)
 
     async def end_attempt_of(self, step: StepCall) -> None:
         """Wait until a step's result is stored and the job may have it, or for the step's next attempt."""
-        if self._memory.is_unwritten(step.name) and not step.call.in_transaction and self._is_alone():
-            await try_batched(write_together, self._memory)
+        if self._history.is_unwritten(step.name) and not step.call.in_transaction and self._is_alone():
+            await try_batched(write_together, self._history)
             if step.is_in_memory and self._needs_no_turn():
                 step.take(self._waits.seen)
                 return
@@ -154,7 +154,7 @@ class Scheduler:
             return False
         return (main is not None and len(self._names) == 1 and main in self._names and not main.cancelling()
                 and not state.stopped_attempts and state.ending() is None
-                and self._memory.calls.get() <= state.calls and is_settled(self._loop))
+                and self._history.calls.get() <= state.calls and is_settled(self._loop))
 
     async def turn(self, wait: Wait, *, is_live: bool = False) -> None:
         """Wait until the job may have the outcome, or a step may begin its next attempt."""
@@ -182,8 +182,8 @@ class Scheduler:
         timed_out = any(type(one) is TimeoutError and isinstance(one.__context__, asyncio.CancelledError)
                         and not self._state.is_failure(one) for one in causes_of(error).values())
         if timed_out and (key := self._timeouts.last_fired):
-            self._memory.order.drop(key)
-            self._memory.deadlines_ms.drop(key)
+            self._history.order.drop(key)
+            self._history.deadlines_ms.drop(key)
 
     def is_only_task(self) -> bool:
         """Return True if the job has no task but the current one."""
@@ -200,11 +200,11 @@ class Scheduler:
                                  f"the job returned before its step {step.name!r} had ended, so that step is "
                                  "cancelled: await its task, or cancel it yourself")
         if children := [turn.wait for turn in self._turns if turn.wait.primitive == "run" and not turn.is_over]:
-            await self._state.with_retries_async(self._memory.read)
+            await self._state.with_retries_async(self._history.read)
             self._state.load()
             await self._state.with_retries_async(partial(self._waits.prepare, children))
             for child in children:
-                if child.error is not None and not self._memory.pushed.has(child.name):
+                if child.error is not None and not self._history.pushed.has(child.name):
                     raise child.error
 
     async def close(self, *, finish_steps: bool) -> None:
@@ -232,11 +232,11 @@ class Scheduler:
     # The driver
 
     async def _load(self) -> None:
-        if self._memory.is_unread_and_empty and not self._memory.read_if_empty():
-            await try_batched(read_store_time, self._memory)
-            self._memory.read_if_empty()
-        if not self._memory.is_read:
-            await self._state.with_retries_async(self._memory.read)
+        if self._history.is_unread_and_empty and not self._history.read_if_empty():
+            await try_batched(read_store_time, self._history)
+            self._history.read_if_empty()
+        if not self._history.is_read:
+            await self._state.with_retries_async(self._history.read)
         self._state.load()
         self._is_loaded = True
 
@@ -343,8 +343,8 @@ class Scheduler:
                 self._enqueue(turn, rank, is_live=turn.is_live)
 
     def _enqueue(self, outcome: _Turn | Timeout, rank: Rank, *, is_live: bool) -> None:
-        is_live = is_live or not self._memory.order.has(outcome.key)
-        rank = rank if is_live else self._memory.order.get(outcome.key)
+        is_live = is_live or not self._history.order.has(outcome.key)
+        rank = rank if is_live else self._history.order.get(outcome.key)
         heapq.heappush(self._ready, (is_live, rank, next(self._count), outcome))
 
     def _is_time_to_poll(self) -> bool:
@@ -363,11 +363,11 @@ class Scheduler:
         for timeout in self._named_timeouts():
             if timeout not in self._queued and self._is_due(timeout):
                 self._queued.add(timeout)
-                self._enqueue(timeout, (self._deadline_ms(timeout, self._memory.now_ms()), NUMBER_MAX), is_live=True)
+                self._enqueue(timeout, (self._deadline_ms(timeout, self._history.now_ms()), NUMBER_MAX), is_live=True)
 
     def _is_replaying(self, calls: int | None) -> bool:
         """Return True if the job is still on its way to a call that it had made by this point in an earlier run."""
-        behind = (self._memory.calls.get() if calls is None else calls) - self._state.calls
+        behind = (self._history.calls.get() if calls is None else calls) - self._state.calls
         if behind <= self._skipped_calls:
             return False
         if not self._closing and self._is_busy(to_sleep=False):
@@ -398,8 +398,8 @@ class Scheduler:
             outcome.fire()
 
     async def _take_step(self, step: StepCall, *, is_live: bool) -> None:
-        if self._memory.is_unwritten(step.name):
-            await try_batched(write_together, self._memory)
+        if self._history.is_unwritten(step.name):
+            await try_batched(write_together, self._history)
         if step.is_in_memory and not (is_live and step.has_failed):
             step.take(self._waits.seen)
         else:
@@ -409,10 +409,10 @@ class Scheduler:
         turns, self._starts = [turn for turn in self._starts if not turn.is_over], []
         if turns:
             self._state.commit([turn.wait.name for turn in turns])
-        if self._memory.is_dirty:
-            await try_batched(write_together, self._memory)
-        if self._memory.is_dirty:
-            await self._state.with_retries_async(self._memory.write)
+        if self._history.is_dirty:
+            await try_batched(write_together, self._history)
+        if self._history.is_dirty:
+            await self._state.with_retries_async(self._history.write)
         for turn in turns:
             if not turn.is_over:
                 turn.future.set_result(None)
@@ -430,7 +430,7 @@ class Scheduler:
         """Name each timeout after a step or wait within it, and fire those that have none."""
         for timeout in self._timeouts.all:
             if timeout.until_ms is not None and timeout.is_over and not timeout.fired:
-                self._memory.deadlines_ms.drop(timeout.key)  # its block has ended in time
+                self._history.deadlines_ms.drop(timeout.key)  # its block has ended in time
         self._timeouts.all = [one for one in self._timeouts.all if not one.is_over]
         for timeout in self._own_timeouts():
             if not timeout.is_named and timeout.task is not None:
@@ -445,23 +445,23 @@ class Scheduler:
         for name in sorted(within.names - timeout.names):
             self._ordinals[name] += 1
             key = f"timeout {self._ordinals[name]} {name}"
-            if not timeout.key or self._memory.deadlines_ms.has(key) or self._memory.order.has(key):
+            if not timeout.key or self._history.deadlines_ms.has(key) or self._history.order.has(key):
                 timeout.key = key
         timeout.names |= within.names
         # A branch that is still busy may have been the first one in an earlier run.
         timeout.is_named = bool(timeout.key) and not within.busy
-        timeout.until_ms = self._memory.deadlines_ms.get(timeout.key) or None
+        timeout.until_ms = self._history.deadlines_ms.get(timeout.key) or None
         if timeout.until_ms is not None:
-            timeout.resume(self._loop.time() + (timeout.until_ms - self._memory.now_ms()) / 1000)
+            timeout.resume(self._loop.time() + (timeout.until_ms - self._history.now_ms()) / 1000)
         elif timeout.key and timeout.extends_stored:  # the deadline from which it was computed is dropped
-            timeout.until_ms = self._deadline_ms(timeout, self._memory.now_ms())
-            self._memory.deadlines_ms.put(timeout.key, timeout.until_ms)
-        if timeout not in self._queued and self._memory.order.has(timeout.key):
+            timeout.until_ms = self._deadline_ms(timeout, self._history.now_ms())
+            self._history.deadlines_ms.put(timeout.key, timeout.until_ms)
+        if timeout not in self._queued and self._history.order.has(timeout.key):
             self._queued.add(timeout)
             self._enqueue(timeout, (0, 0), is_live=False)
 
     def _is_due(self, timeout: Timeout) -> bool:
-        now_ms = max(self._waits.seen.now_ms, self._memory.read_ms)
+        now_ms = max(self._waits.seen.now_ms, self._history.read_ms)
         return timeout.expired or (timeout.until_ms is not None and timeout.until_ms <= now_ms)
 
     def _deadline_ms(self, timeout: Timeout, now_ms: int) -> int:
@@ -529,7 +529,7 @@ class Scheduler:
         now_ms, deadlines = self._waits.seen.now_ms, list[Awaited]()
         for timeout in self._named_timeouts():
             timeout.until_ms = self._deadline_ms(timeout, now_ms)
-            self._memory.deadlines_ms.put(timeout.key, timeout.until_ms)
+            self._history.deadlines_ms.put(timeout.key, timeout.until_ms)
             deadlines.append(Awaited(WaitKind.TIME, f"timeout of {min(timeout.names)}", now_ms, timeout.until_ms,
                                      self._state.context.job_id))
         return deadlines

@@ -8,7 +8,7 @@ from hashlib import sha256
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.durable.waits import Checkpoint, Wait
 from callboard.backends.executors.ports import providers
 from callboard.backends.executors.stop_signal import node_signal
@@ -18,7 +18,7 @@ from callboard.core.durable.children import Link, only_job_of, put_link
 from callboard.core.durable.dependents import has_completed_sagas, is_ending, put_dependent, put_mark
 from callboard.core.durable.ending import Dependent, Mark, Role
 from callboard.core.durable.events import Awaited, WaitKind
-from callboard.core.durable.memory import Begun
+from callboard.core.durable.history_format import Begun
 from callboard.core.durable.sagas import COMPENSATIONS_MAX, put_undo
 from callboard.core.durable.slot_wait import SlotWait
 from callboard.core.durable.step_arguments import checksums, child_arguments
@@ -38,8 +38,8 @@ from callboard.core.workflows.workflow_results import early_result
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.backends.durable.run_state import Call, RunState
-    from callboard.backends.durable.waits import Rank, Seen
+    from callboard.backends.durable.run_state import DurableCall, RunState
+    from callboard.backends.durable.waits import PolledOutcomes, Rank
     from callboard.backends.executors.stop_signal import NodeStopSignal
     from callboard.core.records import JobRecord, NewJob
 
@@ -60,7 +60,7 @@ class Child(Checkpoint):
     primitive = "run"
     begins_unread = True
 
-    def __init__(self, call: Call, what: Any, options: Mapping[str, Any]) -> None:
+    def __init__(self, call: DurableCall, what: Any, options: Mapping[str, Any]) -> None:
         """Check the close policy. Raises InvalidArgument."""
         super().__init__(call)
         self._what = what
@@ -74,40 +74,40 @@ class Child(Checkpoint):
     def restore(self) -> None:
         """See `Wait`. It stays new until its push is known to have arrived."""
         super().restore()
-        self.is_new = not self.has_outcome and self.memory.pushed.get(self.name) is None
+        self.is_new = not self.has_outcome and self.history.pushed.get(self.name) is None
 
     def begin(self, now_ms: int) -> None:
         """Push the child."""
         if not self.begun.child:
-            self.begun = Begun(max(now_ms, self.memory.now_ms()), None,
+            self.begun = Begun(max(now_ms, self.history.now_ms()), None,
                                providers.child_workflows().new_id(self.state.context))
         self._pushed_name = providers.child_workflows().push(self.begun.child, self._what, self.state.context,
                                                              self._options, self._link)
-        self.memory.pushed.put(self.name, self.begun)
+        self.history.pushed.put(self.name, self.begun)
         self.is_new = False
 
     def _link(self, last_step: str, jobs: Sequence[NewJob]) -> bool:
         """Store the child's id, so that no run pushes a second one. Return True if that write has pushed `jobs`."""
-        own, *inherited = self.memory.boxes
+        own, *inherited = self.history.mailbox_ids
         link = Link(self.begun.child, self.job_id, self.name, [*inherited, own], last_step)
-        self.memory.waits("run").put(self.name, self.begun, put_link(link))
+        self.history.waits("run").put(self.name, self.begun, put_link(link))
         self._start()
-        if jobs and self.memory.write_with_jobs(self.memory.pushed.key(self.name), self.begun.pack(), jobs):
+        if jobs and self.history.write_with_jobs(self.history.pushed.key(self.name), self.begun.pack(), jobs):
             return True
-        self.memory.write()
+        self.history.write()
         return False
 
     def _start(self, *moves: Move) -> None:
         bound = self._dependent(Role.BOUND) if self._policy == "cancel" else []
-        self.memory.seen_alive.put(self.name, self.state.context.token, *bound, *moves)
+        self.history.seen_alive.put(self.name, self.state.context.token, *bound, *moves)
 
     def _dependent(self, role: Role) -> list[Put]:
         """Return the writes that make the job's end wait for this child."""
-        number = len(self.memory.waits("run").names())
+        number = len(self.history.waits("run").names())
         return [put_dependent(Dependent(self.begun.child, self.job_id, role, number, self.state.strict)),
                 *_turn_kept(self.state)]
 
-    def discard(self, seen: Seen) -> None:
+    def discard(self, seen: PolledOutcomes) -> None:
         """With the next write, cancel the child, and have the leader undo it."""
         child = self.begun.child
         if self.is_new or self._is_discarded:
@@ -116,39 +116,39 @@ class Child(Checkpoint):
             self.state.add_warning("child_not_undone", self.name, (
                 f"the job does not use its child {self.name!r}, which has completed work that stays: with "
                 "strict=True on this job, the child's compensations run"))
-        self.memory.discarded.put(self.name, child, *self._dependent(Role.DISCARDED),
-                                  put_mark(self.job_id, Mark.DISCARDS), put_saga(self.job_id, 0),
-                                  Move(child, Event.CANCEL))
+        self.history.discarded.put(self.name, child, *self._dependent(Role.DISCARDED),
+                                   put_mark(self.job_id, Mark.DISCARDS), put_saga(self.job_id, 0),
+                                   Move(child, Event.CANCEL))
 
     @property
     def _is_discarded(self) -> bool:
-        return self.memory.discarded.has(self.name) and self.memory.discarded.get(self.name) == self.begun.child
+        return self.history.discarded.has(self.name) and self.history.discarded.get(self.name) == self.begun.child
 
     def children(self) -> Sequence[str]:
         """See `Wait`."""
         return () if self.is_new else (self.begun.child,)
 
-    def review(self, seen: Seen) -> None:
+    def review(self, seen: PolledOutcomes) -> None:
         """Pass an operator's retry of the job on to a child that has failed, or was cancelled or undone."""
         if self.is_new:
             return
         if self.begun.child not in seen.ended:
-            self.memory.seen_alive.put(self.name, self.state.context.token)
+            self.history.seen_alive.put(self.name, self.state.context.token)
             return
         child, is_undone = self.begun.child, self.state.strict and self._is_discarded
         state = self._state_when_gone() if (record := seen.ended[child]) is None else record.state
         if (state is JobState.COMPLETED and not is_undone) or not self._is_retried():
             return
         if state is JobState.FAILED and not is_undone and not self._has_only_cancelled_jobs():
-            self.memory.discarded.drop(self.name)
+            self.history.discarded.drop(self.name)
             self._warn_of_lost_jobs()
             self._start(Move(child, Event.REOPEN))
-            self.memory.write()
+            self.history.write()
         else:
             if self._policy == "cancel":
                 self.discard(seen)
             self.begun, self.is_new = Begun(0), True
-            self.memory.pushed.drop(self.name)
+            self.history.pushed.drop(self.name)
         del seen.ended[child]
 
     def _state_when_gone(self) -> JobState:
@@ -177,9 +177,9 @@ class Child(Checkpoint):
 
     def _is_retried(self) -> bool:
         """Return True if the job has failed permanently since it last saw the child alive."""
-        return self.state.was_retried_since(self.memory.seen_alive.get(self.name))
+        return self.state.was_retried_since(self.history.seen_alive.get(self.name))
 
-    def rank(self, seen: Seen) -> Rank | None:
+    def rank(self, seen: PolledOutcomes) -> Rank | None:
         """See `Wait`."""
         if self.has_outcome:
             return self.done_rank()
@@ -204,7 +204,7 @@ class Child(Checkpoint):
             wait.failed()
         else:
             wait.succeeded(waited_s)
-            self.memory.add(self.name, encode_returned(result or None, None), timed=True)
+            self.history.add(self.name, encode_returned(result or None, None), timed=True)
 
     def _poll(self, wait: SlotWait, stop: NodeStopSignal) -> tuple[JobRecord | None, float]:
         """Return the child's job if it ends in time, and the wait before the last poll.
@@ -223,15 +223,15 @@ class Child(Checkpoint):
         """See `Wait`."""
         return [Awaited(WaitKind.JOB, self.name, self.begun.since_ms, None, self.begun.child)]
 
-    def returned(self, seen: Seen) -> Any:
+    def returned(self, seen: PolledOutcomes) -> Any:
         """Return the child's result as plain data. Raises JobFailed and ResultLost."""
         return providers.child_workflows().result(self.name, self.begun.child, seen.ended[self.begun.child])
 
-    def take(self, seen: Seen) -> None:
-        """Copy the child's result into the job's memory."""
+    def take(self, seen: PolledOutcomes) -> None:
+        """Copy the child's result into the job's history."""
         if not self.has_outcome:
             try:
-                self.memory.add(self.name, encode_returned(self.returned(seen), None), timed=True)
+                self.history.add(self.name, encode_returned(self.returned(seen), None), timed=True)
             except (JobFailed, ResultLost) as error:
                 self.error = error
                 self._await_undo()
@@ -240,8 +240,8 @@ class Child(Checkpoint):
     def _await_undo(self) -> None:
         """Make the job's end wait for a failed child that is still being undone."""
         if self._policy != "cancel" and is_ending(store_of_jobs(), self.begun.child):
-            self.memory.waits("run").put(self.name, self.begun, *self._dependent(Role.FAILED))
-            self.memory.write()
+            self.history.waits("run").put(self.name, self.begun, *self._dependent(Role.FAILED))
+            self.history.write()
 
     def value(self) -> Any:
         """See `Wait`."""
@@ -254,7 +254,7 @@ def failed_for_good(state: RunState, error: BaseException) -> list[str]:
     names = [name for part in parts_of(error) if isinstance(part, JobFailed | ResultLost)
              for name in state.calls_that_raised(part)]
     return [name for name in names if attempt.isdisjoint(map(int, re.findall(r"\d+", name)))
-            and (state.memory.waits("run").has(name) or state.memory.waits("first").has(name))]
+            and (state.history.waits("run").has(name) or state.history.waits("first").has(name))]
 
 
 class Compensation(Wait):
@@ -262,38 +262,38 @@ class Compensation(Wait):
 
     primitive = "undo"
 
-    def __init__(self, call: Call, what: Any, options: Mapping[str, Any]) -> None:
+    def __init__(self, call: DurableCall, what: Any, options: Mapping[str, Any]) -> None:
         """Hold the compensating job and its options until `take`."""
         super().__init__(call)
         self._what, self._options = what, options
         call.checksums = checksums(child_arguments(what))
         self.is_new = False
 
-    def rank(self, seen: Seen) -> Rank:
+    def rank(self, seen: PolledOutcomes) -> Rank:
         """See `Wait`."""
         del seen
         return 0, 0
 
-    def take(self, seen: Seen) -> None:
+    def take(self, seen: PolledOutcomes) -> None:
         """Store the job to push. Raises as a push."""
         del seen
-        state, is_known = self.state, self.memory.waits("undo").has(self.name)
+        state, is_known = self.state, self.history.waits("undo").has(self.name)
         if is_known and self.call.outer is None:
             state.check_arguments(self.call)
         else:  # each attempt of an enclosing step may make something else
             job = providers.child_workflows().compensation(self._what, state.context, self._options)
             digest = sha256(ascii((job.name, read_body(job.body).arguments)).encode()).hexdigest()[:16]
-            if not self.memory.registered.has(entry := f"{digest} {self.name}"):
+            if not self.history.registered.has(entry := f"{digest} {self.name}"):
                 self._register(self._free_name() if is_known else self.name, job)
                 if self.call.outer is not None:
-                    self.memory.registered.put(entry, b"+")
-        self.memory.write()
+                    self.history.registered.put(entry, b"+")
+        self.history.write()
 
     def _free_name(self) -> str:
-        return next(name for n in count(2) if not self.memory.waits("undo").has(name := f"{self.name} (try {n})"))
+        return next(name for n in count(2) if not self.history.waits("undo").has(name := f"{self.name} (try {n})"))
 
     def _register(self, name: str, job: NewJob) -> None:
-        state, number = self.state, len(self.memory.waits("undo").names()) + 1
+        state, number = self.state, len(self.history.waits("undo").names()) + 1
         if number > COMPENSATIONS_MAX:
             state.refuse(f"{self.name!r} is one too many: a job has up to {COMPENSATIONS_MAX} compensations; let one "
                          "undo several things")
@@ -302,6 +302,6 @@ class Compensation(Wait):
                 f"if the job fails, the next one of its serial key starts before the compensation {self.name!r}, "
                 "which may undo that one's work: with strict=True the job keeps the turn until it is undone"))
         state.commit()
-        self.memory.waits("undo").put(name, Begun(self.memory.now_ms()),
-                                      put_undo(self.job_id, name, number, job), *_turn_kept(state))
+        self.history.waits("undo").put(name, Begun(self.history.now_ms()),
+                                       put_undo(self.job_id, name, number, job), *_turn_kept(state))
         state.store_arguments(self.call)

@@ -14,7 +14,7 @@ from callboard.backends.system import boot_ns
 if TYPE_CHECKING:
     from collections.abc import Generator, Sequence
 
-    from callboard.backends.durable.run_state import Call, RunState
+    from callboard.backends.durable.run_state import DurableCall, RunState
     from callboard.backends.durable.waits import Rank, Wait
     from callboard.core.context import JobContext
     from callboard.core.durable.events import Awaited
@@ -26,7 +26,7 @@ class _PastWaits(JobWaits):
     def __init__(self, state: RunState, until_ms: int) -> None:
         super().__init__(state)
         self._until_ms = until_ms
-        self._stored = frozenset(state.memory.names(""))
+        self._stored = frozenset(state.history.names(""))
         self.held_at = ""
 
     def rank(self, wait: Wait) -> Rank | None:
@@ -35,7 +35,7 @@ class _PastWaits(JobWaits):
             return rank
         if isinstance(wait, Checkpoint):
             return rank if wait.has_outcome else None
-        is_stored = wait.memory.waits(wait.primitive).key(wait.name) in self._stored
+        is_stored = wait.history.waits(wait.primitive).key(wait.name) in self._stored
         return rank if rank and rank[0] <= self._until_ms and is_stored else None
 
     def announce(self, waits: Sequence[Wait], more: Sequence[Awaited] = ()) -> None:
@@ -59,10 +59,10 @@ class DryRun(JobSteps):
         """
         super().__init__(context)
         vars(context.report)["steps"] = self
-        self.memory.read()
+        self.history.read()
         self._waits = self._past = _PastWaits(self, until_ms)
         self._is_asleep = is_asleep
-        self._pending = set(self.memory.last_calls)
+        self._pending = set(self.history.last_calls)
 
     @property
     def held_at(self) -> str:
@@ -72,10 +72,10 @@ class DryRun(JobSteps):
     @property
     def unreached(self) -> list[str]:
         """The last calls of earlier runs that this one has not made."""
-        return [name for name in self.memory.last_calls if not self.has_reached(name)]
+        return [name for name in self.history.last_calls if not self.has_reached(name)]
 
     @contextmanager
-    def _calling(self, name: str, threads: int = 0) -> Generator[Call]:
+    def _calling(self, name: str, threads: int = 0) -> Generator[DurableCall]:
         with super()._calling(name, threads) as call:
             try:
                 yield call

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.backends.durable.job_steps import JobSteps, steps_begun, steps_of_run
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.interpreter.async_timeouts import follow_timeouts, main_task, timeouts_of
 from callboard.backends.interpreter.job_threads import follow_subprocesses, follow_threads
 
@@ -33,7 +33,7 @@ def prepare_run(*, is_new: bool) -> Callable[[JobContext], JobSteps]:
 
 def _steps_of_first_run(context: JobContext) -> JobSteps:
     steps = steps_of_run(context)
-    steps.memory.starts_empty = True
+    steps.history.starts_empty = True
     return steps
 
 
@@ -62,7 +62,7 @@ def store_warning(context: JobContext, code: WarningCode, message: str) -> None:
     """Store a warning about a job whose run makes no further write."""
     steps = steps_of_run(context)
     steps.add_warning(code, context.name, message)
-    steps.memory.write()
+    steps.history.write()
 
 
 def steps_at_end(context: JobContext) -> JobSteps | None:

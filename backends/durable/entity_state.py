@@ -8,7 +8,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.core.definitions.argument_keys import tenant_serial_words
 from callboard.core.durable import state
 from callboard.core.durable.state_owners import labels_of
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
     from contextlib import AbstractContextManager
 
-    from callboard.backends.durable.step_memory import StepMemory
+    from callboard.backends.durable.step_history import StepHistory
     from callboard.core.body import Body
     from callboard.core.context import JobContext
     from callboard.core.definitions.definition import JobDefinition
@@ -39,11 +39,11 @@ class EntityState:
         deferred: What `save` has left to the node.
     """
 
-    def __init__(self, memory: StepMemory, key: str, context: JobContext, loaded: state.Loaded | None = None) -> None:
+    def __init__(self, history: StepHistory, key: str, context: JobContext, loaded: state.Loaded | None = None) -> None:
         """Read the state, unless it is given. Store errors propagate."""
-        self._memory = memory
+        self._history = history
         labels = labels_of(context.tenant.name if context.tenant else None, context.tags)
-        self._loaded = (loaded or state.load(store_of_jobs(), memory.run[0], key))._replace(labels=labels)
+        self._loaded = (loaded or state.load(store_of_jobs(), history.run[0], key))._replace(labels=labels)
         self._lock = threading.Lock()
         self._value: dict[str, Any] | None = None
         self._thread: int | None = None
@@ -104,21 +104,21 @@ class EntityState:
         """Store the kept entries alone, unless the job has removed them. Store errors propagate."""
         if self.is_dirty:
             data = self._encode_with({name: value for name, value in self.kept.items() if name in self.value})
-            state.save_unfinished(store_of_jobs(), self._memory.run, self._loaded, data)
+            state.save_unfinished(store_of_jobs(), self._history.run, self._loaded, data)
             self.is_dirty = False
 
     def save(self, data: bytes, result: bytes | None) -> None:
         """Store the state with the job's result, or leave that to the node. Raises StaleToken and store errors."""
-        memory = self._memory
+        history = self._history
         # Kept entries and a saga's return must be stored even if the outcome never is.
-        if self.may_defer and not (memory.is_saga or self.is_dirty) and len(data) <= _DEFERRED_MAX_BYTES:
-            self.deferred = state.save_with_outcome(memory.run, self._loaded, data, result or b"")
+        if self.may_defer and not (history.is_saga or self.is_dirty) and len(data) <= _DEFERRED_MAX_BYTES:
+            self.deferred = state.save_with_outcome(history.run, self._loaded, data, result or b"")
             return
         try:
-            state.save(store_of_jobs(), memory.run, self._loaded, data, result or b"", is_saga=memory.is_saga)
+            state.save(store_of_jobs(), history.run, self._loaded, data, result or b"", is_saga=history.is_saga)
         except Conflict as error:  # an operator has cleared it: run again from that
             raise Snooze(0) from error
-        memory.is_saga = False
+        history.is_saga = False
 
 
 def shares_data(state: object, values: Iterable[object]) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.durable.waits import Wait, stale, timeout_at_ms
 from callboard.core.durable import events
 from callboard.core.durable.approvals import prompt_of
@@ -20,8 +20,8 @@ from callboard.core.storage.ids import flow_of
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.backends.durable.run_state import Call
-    from callboard.backends.durable.waits import Rank, Seen
+    from callboard.backends.durable.run_state import DurableCall
+    from callboard.backends.durable.waits import PolledOutcomes, Rank
     from callboard.core.kv.values import KvEntry
 
 _RECHECK_MIN_MS: Final = 1_000
@@ -34,7 +34,7 @@ class Receive(Wait):
 
     primitive = "event"
 
-    def __init__(self, call: Call, timeout: object = None, default: Any = None, question: object = None,
+    def __init__(self, call: DurableCall, timeout: object = None, default: Any = None, question: object = None,
                  details: object = None) -> None:
         """Create the wait without reading the store. Raises InvalidArgument."""
         super().__init__(call)
@@ -50,7 +50,7 @@ class Receive(Wait):
 
     @property
     def _receiver(self) -> Receiver:
-        return Receiver(self.job_id, self.memory.boxes, self.state.strict)
+        return Receiver(self.job_id, self.history.mailbox_ids, self.state.strict)
 
     def deadline_ms(self, now_ms: int) -> int | None:
         """See `Wait`."""
@@ -58,56 +58,57 @@ class Receive(Wait):
 
     def event_ids(self) -> Sequence[str]:
         """Return one id for each mailbox, the job's own first."""
-        return [event_id(box, self.name) for box in self.memory.boxes]
+        return [event_id(mailbox_id, self.name) for mailbox_id in self.history.mailbox_ids]
 
-    def _entries(self, seen: Seen) -> dict[str, KvEntry]:
-        return {entry.line: entry for entry in map(seen.events.get, self.event_ids()) if entry is not None}
+    def _entries(self, seen: PolledOutcomes) -> dict[str, KvEntry]:
+        return {entry.list_name: entry for entry in map(seen.events.get, self.event_ids()) if entry is not None}
 
-    def _final(self, seen: Seen) -> KvEntry | None:
+    def _final(self, seen: PolledOutcomes) -> KvEntry | None:
         own = seen.events.get(event_id(self.job_id, self.name))
         return own if own is not None and self._receiver.is_final(answer_in(own)) else None
 
     def _is_held(self, answer: Answer) -> bool:
-        return answer.reserved and answer.addressee not in (*self.memory.boxes, *self._released)
+        return answer.reserved and answer.addressee not in (*self.history.mailbox_ids, *self._released)
 
-    def _chosen(self, seen: Seen) -> KvEntry | None:
+    def _chosen(self, seen: PolledOutcomes) -> KvEntry | None:
         entries = self._entries(seen)
-        answers = {box: one for box, entry in entries.items() if not self._is_held(one := answer_in(entry))}
-        box = self._receiver.choose(answers, self.begun.until_ms)
-        return None if box is None else entries[box]
+        answers = {mailbox_id: one
+                   for mailbox_id, entry in entries.items() if not self._is_held(one := answer_in(entry))}
+        mailbox_id = self._receiver.choose(answers, self.begun.until_ms)
+        return None if mailbox_id is None else entries[mailbox_id]
 
-    def sent(self, seen: Seen) -> KvEntry | None:
+    def sent(self, seen: PolledOutcomes) -> KvEntry | None:
         """Return the event that it would take now."""
         entry = self._chosen(seen)
         return None if entry is None or answer_in(entry).result is None else entry
 
-    def is_contested(self, seen: Seen) -> bool:
+    def is_contested(self, seen: PolledOutcomes) -> bool:
         """Return True if it has an event in sight, and would have to wait on should another job take that first."""
         return self.state.strict and self._final(seen) is None and self.sent(seen) is not None
 
-    def review(self, seen: Seen) -> None:
+    def review(self, seen: PolledOutcomes) -> None:
         """See `Wait`."""
         self.reopen(seen)
         while self.is_contested(seen):
             self.claim(seen)
 
-    def reopen(self, seen: Seen) -> None:
+    def reopen(self, seen: PolledOutcomes) -> None:
         """Make way for an answer: delete other jobs' deadlines, and a strict job's event that a child has used."""
         if self._final(seen) is not None:
             return
         self._recheck_ms = None
-        for box, entry in self._entries(seen).items():
+        for mailbox_id, entry in self._entries(seen).items():
             answer = answer_in(entry)
-            if answer.of_child or (self.state.strict and box == self.job_id and answer.taker):
+            if answer.of_child or (self.state.strict and mailbox_id == self.job_id and answer.taker):
                 store_of_jobs().apply_changes([Change([Drop(EVENT, entry.id)], [Expect(EVENT, entry.id, entry.version)],
-                                                      run=self.memory.run)])
+                                                      run=self.history.run)])
                 seen.read([entry.id])
             elif answer.addressee and self._is_held(answer) and not (answer.taker or self.state.strict):
                 self._check_addressee(answer.addressee, entry, seen)
 
-    def _check_addressee(self, job_id: str, entry: KvEntry, seen: Seen) -> None:
+    def _check_addressee(self, job_id: str, entry: KvEntry, seen: PolledOutcomes) -> None:
         """Release a reserved event whose job has completed without it. No wake-up tells of that, so it is polled."""
-        state, age_ms = store_of_jobs().job_states([job_id]).get(job_id), seen.now_ms - entry.place
+        state, age_ms = store_of_jobs().job_states([job_id]).get(job_id), seen.now_ms - entry.position
         seen.read([entry.id])  # the job may have taken it just before it completed
         if seen.events.get(entry.id) != entry:
             return
@@ -116,25 +117,25 @@ class Receive(Wait):
         elif state in LIVE and age_ms < _RECHECK_FOR_MS:
             self._recheck_ms = seen.now_ms + max(_RECHECK_MIN_MS, age_ms)
 
-    def rank(self, seen: Seen) -> Rank | None:
+    def rank(self, seen: PolledOutcomes) -> Rank | None:
         """See `Wait`."""
         if self.is_contested(seen):
             return None
         if (entry := self._chosen(seen)) is None:
             return super().rank(seen)
-        return (super().rank(seen) if answer_in(entry).result is None else None) or (entry.place, entry.version)
+        return (super().rank(seen) if answer_in(entry).result is None else None) or (entry.position, entry.version)
 
     def awaited(self) -> list[Awaited]:
         """See `Wait`."""
         since_ms, until_ms, _ = self.begun
         # The workflow's mailbox comes first: a leader of 0.2 wakes a job only for its first entry.
-        boxes = sorted(self.memory.boxes, key=lambda box: box != flow_of(self.job_id))
-        each = [Awaited(WaitKind.EVENT, self.name, since_ms, until_ms, box) for box in boxes]
+        mailbox_ids = sorted(self.history.mailbox_ids, key=lambda mailbox_id: mailbox_id != flow_of(self.job_id))
+        each = [Awaited(WaitKind.EVENT, self.name, since_ms, until_ms, mailbox_id) for mailbox_id in mailbox_ids]
         if self._recheck_ms is not None:
             each.append(Awaited(WaitKind.TIME, self.name, since_ms, self._recheck_ms, self.job_id))
         return each
 
-    def take(self, seen: Seen) -> None:
+    def take(self, seen: PolledOutcomes) -> None:
         """Write the answer into the job's own mailbox, unless another answer arrives first."""
         self.reopen(seen)
         while (own := self._final(seen)) is None:
@@ -144,53 +145,54 @@ class Receive(Wait):
             self.state.warn(REUSED, self.name, f"the event {self.name!r} counts once, and two waits of this job take "
                                                "it: use the value that the first one returned")
 
-    def claim(self, seen: Seen) -> None:
+    def claim(self, seen: PolledOutcomes) -> None:
         """Try once to make the chosen event, or else the timeout, its outcome."""
         before, entry = self._entries(seen), self._chosen(seen)
         change = self._time_out(seen) if entry is None else self._copy(entry, seen)
         if entry is not None and self._is_reuse(answer_in(entry), seen):
             self.state.add_warning(REUSED, self.name, self._receiver.reuse_warning(answer_in(entry)))
-            self.memory.write()  # a replay finds only the copy
+            self.history.write()  # a replay finds only the copy
         store_of_jobs().apply_changes([change], durable=True)
         seen.read(self.event_ids())
         if before == self._entries(seen):
             raise stale(self.job_id)
         self.reopen(seen)
 
-    def _is_reuse(self, answer: Answer, seen: Seen) -> bool:
+    def _is_reuse(self, answer: Answer, seen: PolledOutcomes) -> bool:
         return bool(self._receiver.other_owner(answer)) and (answer.result is not None or not super().rank(seen))
 
-    def _copy(self, source: KvEntry, seen: Seen) -> Change:
+    def _copy(self, source: KvEntry, seen: PolledOutcomes) -> Change:
         """Return the change that copies an entry, and names this job in it if it is the first taker."""
         answer, entries, flow = answer_in(source), self._entries(seen), flow_of(self.job_id)
         copy = Answer(self.name, answer.at_ms, answer.result, taker=self.job_id, reply=answer.reply)
         new: dict[str, Answer | None] = {self.job_id: copy}
-        if source.line != self.job_id:
+        if source.list_name != self.job_id:
             if answer.reserved and answer.addressee == self.job_id:
-                new[source.line] = None
+                new[source.list_name] = None
             elif answer.result is not None and not (answer.taker or self._receiver.other_owner(answer)):
-                new[source.line] = answer._replace(taker=self.job_id)
+                new[source.list_name] = answer._replace(taker=self.job_id)
             if flow not in entries:  # so that a send to the child's id returns False
                 new[flow] = copy
-        writes: list[Put | Drop] = [Drop(EVENT, entries[box].id) if one is None else events.put_answer(box, one)
-                                    for box, one in new.items()]
-        writes += [events.put_call(events.Call(box, self.name)) for box, one in new.items()
-                   if one and box != self.job_id]
-        expects = [Expect(EVENT, event_id(box, self.name), entries[box].version if box in entries else ABSENT)
-                   for box in new]
-        return Change(writes, expects, run=self.memory.run, notify=[TOPIC] * (len(writes) > len(new)))
+        writes: list[Put | Drop] = [Drop(EVENT, entries[mailbox_id].id) if one is None
+                                    else events.put_answer(mailbox_id, one) for mailbox_id, one in new.items()]
+        writes += [events.put_call(events.WakeRequest(mailbox_id, self.name)) for mailbox_id, one in new.items()
+                   if one and mailbox_id != self.job_id]
+        expects = [Expect(EVENT, event_id(mailbox_id, self.name),
+                          entries[mailbox_id].version if mailbox_id in entries else ABSENT)
+                   for mailbox_id in new]
+        return Change(writes, expects, run=self.history.run, notify=[TOPIC] * (len(writes) > len(new)))
 
-    def _time_out(self, seen: Seen) -> Change:
+    def _time_out(self, seen: PolledOutcomes) -> Change:
         """Return the change that closes the event in each mailbox, so that a late send returns False."""
         entries, timeout = self._entries(seen), Answer(self.name, 0, None, taker=self.job_id)
         parts = [events.answer(self.job_id, timeout)]
-        for box in [box for box in self.memory.boxes[1:] if box not in entries]:
-            if box == flow_of(self.job_id) and not self.state.strict:
-                parts.append(events.answer(box, timeout))
-            elif not events.is_awaited(store_of_jobs(), box, self.name, seen.now_ms):
-                parts.append(events.answer(box, timeout._replace(of_child=True)))
+        for mailbox_id in [mailbox_id for mailbox_id in self.history.mailbox_ids[1:] if mailbox_id not in entries]:
+            if mailbox_id == flow_of(self.job_id) and not self.state.strict:
+                parts.append(events.answer(mailbox_id, timeout))
+            elif not events.is_awaited(store_of_jobs(), mailbox_id, self.name, seen.now_ms):
+                parts.append(events.answer(mailbox_id, timeout._replace(of_child=True)))
         return Change([write for part in parts for write in part.writes],
-                      [expect for part in parts for expect in part.expects], run=self.memory.run, notify=[TOPIC])
+                      [expect for part in parts for expect in part.expects], run=self.history.run, notify=[TOPIC])
 
     def value(self) -> Any:
         """See `Wait`."""

@@ -22,8 +22,8 @@ from callboard.core.storage.ids import EVENT_NAME
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.backends.durable.run_state import Call
-    from callboard.backends.durable.waits import Rank, Seen
+    from callboard.backends.durable.run_state import DurableCall
+    from callboard.backends.durable.waits import PolledOutcomes, Rank
     from callboard.core.durable.events import Awaited
 
 CHOICES_MAX: Final = 100
@@ -34,7 +34,7 @@ class First(Checkpoint):
 
     primitive = "first"
 
-    def __init__(self, call: Call, choices: Mapping[str, Any], timeout: object) -> None:
+    def __init__(self, call: DurableCall, choices: Mapping[str, Any], timeout: object) -> None:
         """Check the choices. Raises InvalidArgument."""
         super().__init__(call)
         if not issubclass(type(choices), Mapping) or not 0 < len(choices) <= CHOICES_MAX:  # pyright: ignore[reportUnnecessaryIsInstance]  # callers pass anything
@@ -72,7 +72,7 @@ class First(Checkpoint):
 
     def begin(self, now_ms: int) -> None:
         """Decide the deadline, and push the children."""
-        if self.memory.waits(self.primitive).get(self.name) is None:
+        if self.history.waits(self.primitive).get(self.name) is None:
             super().begin(now_ms)
         for child in self._children:
             if child.is_new:
@@ -86,7 +86,7 @@ class First(Checkpoint):
         """See `Wait`."""
         return [child for one in self._children for child in one.children()]
 
-    def review(self, seen: Seen) -> None:
+    def review(self, seen: PolledOutcomes) -> None:
         """See `Wait`."""
         if not self._is_reviewed:
             self._skip_received(seen)
@@ -96,7 +96,7 @@ class First(Checkpoint):
             winner.claim(seen)
         self.is_new = self.is_new or any(child.is_new for child in self._children)
 
-    def _skip_received(self, seen: Seen) -> None:
+    def _skip_received(self, seen: PolledOutcomes) -> None:
         """Leave out the events that an earlier wait has returned."""
         used = {key: one.name for key, one in self._choices.items()
                 if isinstance(one, Receive) and one.name in seen.received}
@@ -109,18 +109,18 @@ class First(Checkpoint):
         self.questions = {name: data for name, data in self.questions.items() if name not in used.values()}
         self._is_reviewed = True
 
-    def _contested(self, seen: Seen) -> Receive | None:
+    def _contested(self, seen: PolledOutcomes) -> Receive | None:
         first = self._first(seen)
         winner = None if first is None else self._choices.get(first[1])
         return winner if isinstance(winner, Receive) and winner.is_contested(seen) else None
 
-    def _first(self, seen: Seen) -> tuple[Rank, str] | None:
+    def _first(self, seen: PolledOutcomes) -> tuple[Rank, str] | None:
         """Return the winner's rank and key. The key of the deadline is empty."""
         ranks = {key: _rank_of(one, seen) for key, one in self._choices.items()}
         ranks[""] = super().rank(seen)
         return min(((rank, key) for key, rank in ranks.items() if rank), key=lambda one: one[0], default=None)
 
-    def rank(self, seen: Seen) -> Rank | None:
+    def rank(self, seen: PolledOutcomes) -> Rank | None:
         """See `Wait`."""
         if self.has_outcome:
             return self.done_rank()
@@ -133,7 +133,7 @@ class First(Checkpoint):
                 for awaited in one.awaited()]
         return each if self.begun.until_ms is None else [*each, *super().awaited()]
 
-    def take(self, seen: Seen) -> None:
+    def take(self, seen: PolledOutcomes) -> None:
         """Store the winner, and discard the other children."""
         self._received = seen.received
         while not self.has_outcome and (winner := self._contested(seen)) is not None:
@@ -143,20 +143,20 @@ class First(Checkpoint):
                 if child is not self._choices.get(first[1]):
                     child.discard(seen)
             try:
-                self.memory.add(self.name, encode_returned(self._won(first[1], seen), None), timed=True)
+                self.history.add(self.name, encode_returned(self._won(first[1], seen), None), timed=True)
             except (JobFailed, ResultLost) as error:
-                self.memory.write()
+                self.history.write()
                 self.error = error
         super().take(seen)
 
-    def _won(self, key: str, seen: Seen) -> list[Any]:
+    def _won(self, key: str, seen: PolledOutcomes) -> list[Any]:
         winner = self._choices.get(key)
         if not isinstance(winner, Receive):
             return [key or None, False, None if winner is None else winner.returned(seen)]
         winner.take(seen)
-        self.memory.waits("event").put(winner.name, self.begun)  # for the job's history, and for reruns
+        self.history.waits("event").put(winner.name, self.begun)  # for the job's history, and for reruns
         if any(winner.answer.reply):
-            self.memory.replies.put(winner.name, encode(list(winner.answer.reply)))
+            self.history.replies.put(winner.name, encode(list(winner.answer.reply)))
         return [key, True, winner.answer.result]
 
     def value(self) -> tuple[str | None, Any]:
@@ -167,8 +167,8 @@ class First(Checkpoint):
         return key, value
 
 
-def _rank_of(choice: Receive | Child, seen: Seen) -> Rank | None:
+def _rank_of(choice: Receive | Child, seen: PolledOutcomes) -> Rank | None:
     if isinstance(choice, Child):
         return choice.rank(seen)
     sent = choice.sent(seen)
-    return None if sent is None else (sent.place, sent.version)
+    return None if sent is None else (sent.position, sent.version)

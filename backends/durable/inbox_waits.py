@@ -7,13 +7,13 @@ import threading
 from contextlib import closing
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.durable.waits import Checkpoint, stale, timeout_at_ms
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
 from callboard.core.checks import whole
 from callboard.core.durable.events import Awaited, WaitKind
-from callboard.core.durable.inbox import Inbox, Waiter, ask_messages, box_of, posted_ms
+from callboard.core.durable.inbox import Inbox, Waiter, ask_messages, inbox_id_of, posted_ms
 from callboard.core.durable.restarts import job_like, job_of
 from callboard.core.execution.large_results import store_large
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_returned
@@ -25,8 +25,8 @@ from callboard.core.limits.wait_lists import tenant_and_keys
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.backends.durable.run_state import Call, RunState
-    from callboard.backends.durable.waits import Rank, Seen
+    from callboard.backends.durable.run_state import DurableCall, RunState
+    from callboard.backends.durable.waits import PolledOutcomes, Rank
     from callboard.core.kv.values import KvEntry
     from callboard.core.records import JobRecord
 
@@ -52,8 +52,8 @@ class RunInbox:
 
     def __init__(self, state: RunState) -> None:
         """Set up the view without reading the store."""
-        self._memory, self._job_id = state.memory, state.context.job_id
-        self.stored = Inbox(box_of(self._job_id, state.context.serial))
+        self._history, self._job_id = state.history, state.context.job_id
+        self.stored = Inbox(inbox_id_of(self._job_id, state.context.serial))
         self.messages: Sequence[KvEntry] = ()
         self.current: Take | None = None
         self.last_taken = ""
@@ -66,7 +66,7 @@ class RunInbox:
         if boot_ns() >= self._spare_until_ns:
             store = store_of_jobs()
             job = self._record = self._record or job_of(store, self._job_id)
-            if tenant_and_keys(job.gate)[1] or any(one.ready or one.paused for one in store.counts([job.queue])):
+            if tenant_and_keys(job.key_spec)[1] or any(one.ready or one.paused for one in store.counts([job.queue])):
                 return False
             if any(pool.held >= pool.report.slots for view in store.sessions() if view.info.node == job.node
                    for pool in view.pools if any(share.queue == job.queue for share in pool.report.queues)):
@@ -76,16 +76,16 @@ class RunInbox:
 
     def read(self, count: int) -> int:
         """Read the oldest messages, and return the store's time."""
-        if self._memory.is_unwritten(self.last_taken):
-            self._memory.write()
-        box = self.stored.box  # its count first: one that is too low only wakes the job early
-        found = store_of_jobs().read_entries([InList(INBOX, box), ask_messages(box, max(count, _READ_AHEAD))])
-        self.stored, self.messages, self.is_caught_up = Inbox(box, found.entries[0]), found.entries[1], False
+        if self._history.is_unwritten(self.last_taken):
+            self._history.write()
+        inbox_id = self.stored.inbox_id  # its count first: one that is too low only wakes the job early
+        found = store_of_jobs().read_entries([InList(INBOX, inbox_id), ask_messages(inbox_id, max(count, _READ_AHEAD))])
+        self.stored, self.messages, self.is_caught_up = Inbox(inbox_id, found.entries[0]), found.entries[1], False
         return found.now_ms
 
     def _apply(self, *changes: Change, durable: bool = False) -> bool:
         """Return True if the first change was applied. Raises StaleToken."""
-        fenced = [change._replace(run=self._memory.run) for change in (*changes, Change())]
+        fenced = [change._replace(run=self._history.run) for change in (*changes, Change())]
         done = store_of_jobs().apply_changes(fenced, durable=durable).done
         if not done[-1]:
             raise stale(self._job_id)
@@ -98,7 +98,7 @@ class RunInbox:
             if head is not None and store.job_states([head.reader]).get(head.reader) in LIVE:
                 return False
             job = job_like(job_of(store, job_id)) if self.stored.is_of_key else None
-            self._apply(self.stored.open(job_id, job, str(self._memory.run[1])))
+            self._apply(self.stored.open(job_id, job, str(self._history.run[1])))
             self.read(len(self.messages))
         return True
 
@@ -106,7 +106,7 @@ class RunInbox:
         """Have the post wake the job that completes `count` messages. Posts in flight retry, and so see this."""
         while True:
             wake_at = self.stored.posted + count - len(self.messages) if self._become_reader() else 0
-            inbox, waiter = self.stored, Waiter(self._job_id, name, wake_at, self._memory.awaits_version)
+            inbox, waiter = self.stored, Waiter(self._job_id, name, wake_at, self._history.awaits_version)
             lock = inbox.lock()
             if not self._apply(lock, Change([inbox.put(inbox.waiter_id, waiter),
                                              *(inbox.put(one.id) for one in lock.expects)])):
@@ -117,12 +117,12 @@ class RunInbox:
         """Store the return of a cancelled take's messages, and that a successor is to follow."""
         if self.current is not None:
             self.current.cancel()  # the job has left it pending, and its task may not have seen that yet
-        self._memory.write()
+        self._history.write()
         while self.continues and returned:
             self.read(0)
             if not self._become_reader() or (head := (inbox := self.stored).head) is None:
                 return
-            change = Change([inbox.put(inbox.box, head._replace(continues=True))], inbox.unchanged(inbox.box))
+            change = Change([inbox.put(inbox.inbox_id, head._replace(continues=True))], inbox.unchanged(inbox.inbox_id))
             self.continues = not self._apply(change, durable=True)
 
 
@@ -132,7 +132,7 @@ class Take(Checkpoint):
     primitive = "take"
     reads_clock = True
 
-    def __init__(self, call: Call, inbox: RunInbox, count: object, timeout: object, *default: Any) -> None:
+    def __init__(self, call: DurableCall, inbox: RunInbox, count: object, timeout: object, *default: Any) -> None:
         """Create the wait for a list or, with a default, for one message. Raises InvalidArgument."""
         super().__init__(call)
         self._inbox, self._timeout, self._default = inbox, timeout, default
@@ -158,7 +158,7 @@ class Take(Checkpoint):
 
     def begin(self, now_ms: int) -> None:
         """Also end a run that always finds messages, before its time limit or its node's shutdown does."""
-        super().begin(max(now_ms, self.memory.now_ms()) if self.begins_unread else now_ms)
+        super().begin(max(now_ms, self.history.now_ms()) if self.begins_unread else now_ms)
         stop, state = node_signal(), self.state
         may_sleep = self.begun.until_ms != self.begun.since_ms and not (state.attempts or state.context.at_most_once)
         if stop is not None and self._inbox.last_taken and may_sleep:
@@ -169,11 +169,11 @@ class Take(Checkpoint):
         """See `Wait`."""
         return timeout_at_ms(self._timeout, now_ms, f"take {self.name!r}")
 
-    def review(self, seen: Seen) -> None:
+    def review(self, seen: PolledOutcomes) -> None:
         """Read the inbox."""
         seen.now_ms = self._inbox.read(self._count)
 
-    def rank(self, seen: Seen) -> Rank | None:
+    def rank(self, seen: PolledOutcomes) -> Rank | None:
         """See `Wait`."""
         if self.has_outcome:
             return 0, 0  # its messages have left the inbox, so it must not lose a race in a replay
@@ -211,21 +211,21 @@ class Take(Checkpoint):
         """See `Wait`."""
         self._inbox.await_posts(self.name, self._count)
 
-    def take(self, seen: Seen) -> None:
-        """Move the messages into the job's memory. Raises CodecError, and then takes none."""
+    def take(self, seen: PolledOutcomes) -> None:
+        """Move the messages into the job's history. Raises CodecError, and then takes none."""
         if not self.has_outcome:
             inbox = self._inbox
             messages, rest = inbox.messages[: self._count], inbox.messages[self._count :]
             values = [decode_result(one.data) for one in messages]
             data = encode_returned(next(iter(values), None) if self._default else values, None)
-            if len(data) > RESULT_MAX_BYTES:  # here, since the memory would delete the messages even if this failed
-                data = store_large(store_of_jobs(), self.memory.run, data, self.name)
+            if len(data) > RESULT_MAX_BYTES:  # here, since the history would delete the messages even if this failed
+                data = store_large(store_of_jobs(), self.history.run, data, self.name)
             with self._lock:
                 if self._is_cancelled:
                     return
                 inbox.messages, inbox.last_taken = (), self.name  # a time limit may interrupt the next lines
-                self.memory.missed.put(self.name, b"" if messages else b"+")
-                self.memory.add(self.name, data, *(Drop(MAIL, one.id) for one in messages), timed=True)
+                self.history.missed.put(self.name, b"" if messages else b"+")
+                self.history.add(self.name, data, *(Drop(MAIL, one.id) for one in messages), timed=True)
                 inbox.messages, self._taken = rest, messages
             inbox.is_lively = bool(messages) and posted_ms(messages[-1]) - self.begun.since_ms < _LIVELY_MS
         super().take(seen)
@@ -236,10 +236,11 @@ class Take(Checkpoint):
             self._is_cancelled, taken, self._taken = True, self._taken, ()
             if taken:
                 self._inbox.messages, self._inbox.is_caught_up = (), False
-                self.memory.add(self.name, b"", *(Put(MAIL, one.id, one.data, one.line, one.place) for one in taken))
+                self.history.add(self.name, b"",
+                                 *(Put(MAIL, one.id, one.data, one.list_name, one.position) for one in taken))
 
     def value(self) -> Any:
         """See `Wait`."""
         self._taken = ()
-        is_missed = self._default and self.memory.missed.has(self.name)
+        is_missed = self._default and self.history.missed.has(self.name)
         return self._default[0] if is_missed else decode_result(self.data)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.backends.durable import stops
 from callboard.backends.durable.run_state import RunState, has_store, in_loop
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.executors.ports import providers
 from callboard.backends.interpreter.call_sites import Unawaited, passed_values
 from callboard.backends.system import boot_ns
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from callboard.backends.durable.async_scheduler import Scheduler
     from callboard.backends.durable.entity_state import EntityState
     from callboard.backends.durable.inbox_waits import RunInbox
-    from callboard.backends.durable.run_state import Call
+    from callboard.backends.durable.run_state import DurableCall
     from callboard.backends.durable.step_calls import StepCall
     from callboard.backends.durable.stream_writer import StreamWriter
     from callboard.backends.durable.waits import Wait
@@ -72,7 +72,7 @@ class JobSteps(RunState):
         self._is_refusal_stored = False
 
     @contextmanager
-    def _calling(self, name: str, threads: int = 0) -> Generator[Call]:
+    def _calling(self, name: str, threads: int = 0) -> Generator[DurableCall]:
         self._check_awaited(only_dropped=True)
         with self.changed:
             call = self.claim(name)
@@ -105,8 +105,8 @@ class JobSteps(RunState):
                 if step.may_block:
                     self._waits.block(step)
                 self.commit(step.retrying)
-                if self.memory.is_dirty:
-                    self.with_retries(self.memory.write)
+                if self.history.is_dirty:
+                    self.with_retries(self.history.write)
                 before = self._state_snapshot()
                 step.attempt()
                 if self._state_snapshot() != before:
@@ -143,7 +143,7 @@ class JobSteps(RunState):
         while not step.has_outcome:
             await self.with_retries_async(step.restore)
             self.commit(step.retrying)
-            await self.with_retries_async(self.memory.write)
+            await self.with_retries_async(self.history.write)
             await step.attempt_async()
         await self.with_retries_async(partial(step.take, self._waits.seen))
 
@@ -179,7 +179,7 @@ class JobSteps(RunState):
         step = self.running_step()
         if (step is None or step.policy is not policy) and self._process == os.getpid():
             if not in_loop() and not self.strict and has_store():
-                self.with_retries(self.memory.read)  # an earlier run may have warned
+                self.with_retries(self.history.read)  # an earlier run may have warned
             where = "outside a step, so each replay calls it again" if step is None else f"within step {step.name!r}"
             self.warn("step_options_ignored", function,
                       f"{function}() has @callboard.step, and is called {where}, without its own attempts, timeout or "
@@ -190,7 +190,7 @@ class JobSteps(RunState):
         from callboard.backends.durable.waits import whole_result  # noqa: PLC0415 - see the class
 
         self.load()
-        data = self.memory.find(name)
+        data = self.history.find(name)
         return None if data is None else decode_result(self.with_retries(partial(whole_result, data)))
 
     # Waits
@@ -230,7 +230,7 @@ class JobSteps(RunState):
 
         return self._unawaited.add(awaited, f"a{verb}({name!r})", awaited(), is_wait=True)
 
-    def _new_wait(self, verb: Verb, call: Call, args: Sequence[Any]) -> Wait:
+    def _new_wait(self, verb: Verb, call: DurableCall, args: Sequence[Any]) -> Wait:
         if verb not in ("take", "take_many"):
             return _new_wait(verb, call, args)
         from callboard.backends.durable.inbox_waits import Take  # noqa: PLC0415 - see the class
@@ -310,7 +310,7 @@ class JobSteps(RunState):
             if self.values is None:
                 from callboard.backends.durable.value_buffer import ValueBuffer  # noqa: PLC0415 - see the class
 
-                self.values = ValueBuffer(self.memory, self.context.serial, self.has_reached)
+                self.values = ValueBuffer(self.history, self.context.serial, self.has_reached)
         self.values.publish(name, value)
 
     def load_state(self, loaded: Loaded | None = None) -> EntityState:
@@ -320,7 +320,7 @@ class JobSteps(RunState):
         if self.context.serial is None:
             self.refuse('job.state belongs to a serial key, and this job has none: give it one, as in '
                         '@callboard.job(serial="account:{account}")')
-        self.entity = self.entity or EntityState(self.memory, self.context.serial, self.context, loaded)
+        self.entity = self.entity or EntityState(self.history, self.context.serial, self.context, loaded)
         return self.entity
 
     def prepare_state(self, definition: JobDefinition, body: Body, *, may_defer: bool) -> None:
@@ -364,14 +364,14 @@ class JobSteps(RunState):
         """See `Additions`."""
         self.load()
         self.commit(with_values=False)  # adding jobs acts on the outcomes seen so far, but a replay does it too
-        self.with_retries(self.memory.write)
-        found = self.memory.added.get(name)
+        self.with_retries(self.history.write)
+        found = self.history.added.get(name)
         return None if found is None else found[1:]
 
     def record_added(self, name: str, data: bytes) -> None:
         """See `Additions`."""
-        self.memory.added.put(name, b"+" + data)
-        self.with_retries(self.memory.write)
+        self.history.added.put(name, b"+" + data)
+        self.with_retries(self.history.write)
 
     # The end of the run
 
@@ -450,13 +450,13 @@ class JobSteps(RunState):
 
     @property
     def _has_unwritten_reports(self) -> bool:
-        reports = self.memory.warnings, self.memory.attempts, self.memory.asking
-        return any(self.memory.has_unwritten(entries.key()) for entries in reports)
+        reports = self.history.warnings, self.history.attempts, self.history.asking
+        return any(self.history.has_unwritten(entries.key()) for entries in reports)
 
     @property
     def writes_at_completion(self) -> bool:
         """True if `complete` has something to store."""
-        writes = self.memory.is_saga or self.entity or self._inbox or self.values or self._has_unwritten_reports
+        writes = self.history.is_saga or self.entity or self._inbox or self.values or self._has_unwritten_reports
         return bool(writes) and self._process == os.getpid()
 
     def complete(self, result: Callable[[], bytes | None] | None) -> None:
@@ -465,13 +465,13 @@ class JobSteps(RunState):
             self.load()
             self.values.commit()
         if self.values is not None or self._has_unwritten_reports:
-            self.memory.write()
+            self.history.write()
         if self._inbox is not None:
             self._inbox.complete(returned=result is not None)
         if result is not None and self.entity is not None and (state := self.entity.changed()) is not None:
             self.entity.save(state, result())
-        if self.memory.is_saga:
-            self.memory.notify_leader(returned=result is not None)
+        if self.history.is_saga:
+            self.history.notify_leader(returned=result is not None)
 
     async def await_stopped(self) -> None:
         """Wait as `end` does for the stopped work, without blocking the event loop."""
@@ -551,7 +551,7 @@ class JobSteps(RunState):
                 attempt.count()
         for scheduler in self._schedulers.values():
             scheduler.end_attempt(error)
-        if self.memory.forgiven.get() >= self.context.attempt:  # an operator's retry counts from zero
+        if self.history.forgiven.get() >= self.context.attempt:  # an operator's retry counts from zero
             self._waits.forgive(0)
 
     def _warn_of_children(self, error: BaseException) -> None:
@@ -564,8 +564,8 @@ class JobSteps(RunState):
 
     def _write_last(self) -> None:
         self._write_all()
-        if self.memory.is_saga and self.sleeping is None:
-            self.memory.notify_leader(returned=False)
+        if self.history.is_saga and self.sleeping is None:
+            self.history.notify_leader(returned=False)
 
     def _let_threads_end(self) -> None:
         with self.changed:
@@ -579,7 +579,7 @@ class JobSteps(RunState):
     def _is_dirty(self) -> bool:
         if self.owes_refusal or (self.values is not None and self.values.has_failed):
             return True
-        return self.memory.is_dirty or any(one is not None and one.is_dirty for one in (self.stream, self.entity))
+        return self.history.is_dirty or any(one is not None and one.is_dirty for one in (self.stream, self.entity))
 
     @property
     def owes_refusal(self) -> bool:
@@ -590,7 +590,7 @@ class JobSteps(RunState):
         """Keep the job's compensations and children, and its parent, from acting on its failure."""
         from callboard.core.durable.refusals import put_refusal  # noqa: PLC0415 - few jobs are refused
 
-        history, job_id = self.memory, self.context.job_id
+        history, job_id = self.history, self.context.job_id
         try:
             history.read()
         except CodecError:  # no run can store anything beside steps that it can't read
@@ -605,7 +605,7 @@ class JobSteps(RunState):
     def _write_all(self) -> None:
         if self.values is not None and self.values.has_failed:
             self.values.commit_after_error()
-        self.memory.write()
+        self.history.write()
         if self.owes_refusal:
             self._store_refusal()
         if self.stream is not None:
@@ -616,7 +616,7 @@ class JobSteps(RunState):
     @property
     def undone(self) -> str:
         """The reason why the job must not be retried, or an empty string."""
-        return describe_unstored(found) if (found := self.memory.undone) else ""
+        return describe_unstored(found) if (found := self.history.undone) else ""
 
 
 def _load_states(runs: Sequence[JobSteps]) -> None:
@@ -627,7 +627,7 @@ def _load_states(runs: Sequence[JobSteps]) -> None:
         run.load_state(loaded)
 
 
-def _new_wait(verb: Verb, call: Call, args: Sequence[Any]) -> Wait:
+def _new_wait(verb: Verb, call: DurableCall, args: Sequence[Any]) -> Wait:
     from callboard.backends.durable import child_waits, event_waits, first_wait, waits  # noqa: PLC0415 - lazy
 
     kinds: dict[Verb, Callable[..., Wait]] = {

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.durable.open_questions import OpenQuestions
 from callboard.backends.durable.run_state import Sleeping
-from callboard.backends.durable.step_memory import store_of_jobs
-from callboard.backends.durable.waits import Checkpoint, Seen, stale
+from callboard.backends.durable.step_history import store_of_jobs
+from callboard.backends.durable.waits import Checkpoint, PolledOutcomes, stale
 from callboard.backends.system import boot_ns
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import decode
@@ -24,7 +24,7 @@ from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.backends.durable.run_state import Call, RunState
+    from callboard.backends.durable.run_state import DurableCall, RunState
     from callboard.backends.durable.waits import Rank, Wait
     from callboard.core.durable.events import Awaited
     from callboard.core.durable.history import Primitive
@@ -43,14 +43,14 @@ class JobWaits:
 
     def __init__(self, state: RunState) -> None:
         """Set up the waits without reading the store."""
-        self.seen = Seen()
+        self.seen = PolledOutcomes()
         self.questions = OpenQuestions(state)
         self._state = state
-        self._memory = state.memory
+        self._history = state.history
         self._job_id = state.context.job_id
         self._lock = threading.RLock()
         self._prefetched = False
-        self._first_calls: dict[str, Call] = {}
+        self._first_calls: dict[str, DurableCall] = {}
         self._stored_count: int | None = None  # the number of stored AWAITS entries; None until this run has checked
 
     def block(self, wait: Wait) -> None:
@@ -71,7 +71,7 @@ class JobWaits:
     def prepare(self, waits: Sequence[Wait]) -> None:
         """Restore or begin waits, and check those that are not known to be over."""
         with self._lock:
-            self.seen.now_ms = max(self.seen.now_ms, self._memory.read_ms)
+            self.seen.now_ms = max(self.seen.now_ms, self._history.read_ms)
             for wait in waits:
                 wait.restore()
                 if self._first_calls.setdefault(wait.name, wait.call) is not wait.call:
@@ -96,19 +96,19 @@ class JobWaits:
             return None
         if (entry := self.seen.events.get(events.event_id(self._job_id, name))) is not None:
             return events.answer_in(entry).reply
-        data = self._memory.replies.get(name)  # a replay of `wait_first` reads no event
+        data = self._history.replies.get(name)  # a replay of `wait_first` reads no event
         return events.reply_in(data and decode(data))
 
     def _recall_event(self, wait: Wait) -> None:
-        """Take a wait's own event from those read with the memory, unless it may be reopened since."""
-        own = wait.event_ids()[:1] if self._memory.first_events else ()
-        for entry in self._memory.first_events:
+        """Take a wait's own event from those read with the history, unless it may be reopened since."""
+        own = wait.event_ids()[:1] if self._history.first_events else ()
+        for entry in self._history.first_events:
             if entry.id in own and not events.answer_in(entry).of_child:
                 self.seen.events.setdefault(entry.id, entry)
 
     def _slept_within(self, wait: Wait) -> bool:
         inner = (wait.call.outer and wait.call.outer.inner) or ()
-        return any(self._memory.waits(primitive).has(name) for name in inner for primitive in _SLEEPING)
+        return any(self._history.waits(primitive).has(name) for name in inner for primitive in _SLEEPING)
 
     def _is_final(self, wait: Wait) -> bool:
         if isinstance(wait, Checkpoint):
@@ -121,8 +121,8 @@ class JobWaits:
         with self._lock:
             ids = [event_id for wait in waits for event_id in wait.event_ids()]
             if ids and not self._prefetched:  # one read serves the whole replay
-                names = self._memory.waits("event").names()[:_PREFETCH_MAX]
-                ids += [events.event_id(self._memory.boxes[0], name) for name in names]
+                names = self._history.waits("event").names()[:_PREFETCH_MAX]
+                ids += [events.event_id(self._history.mailbox_ids[0], name) for name in names]
             if not (len(waits) == 1 and waits[0].reads_clock):
                 self.seen.read(ids, [child for wait in waits for child in wait.children()])
             self._prefetched = self._prefetched or bool(ids)
@@ -147,22 +147,22 @@ class JobWaits:
                 self.reset_attempts(wait.name)
             wait.is_new = False
         if not all(wait.ends_at_once for wait in waits):
-            self._memory.write()
+            self._history.write()
 
     def reset_attempts(self, name: str) -> None:
         """Reset the attempt count if the job has progressed further than before.
 
         A job that names its waits by its attempt number has not progressed, and would otherwise be retried forever.
         """
-        last, attempts = self._memory.last_wait.get(), self._state.context.attempt - 1
+        last, attempts = self._history.last_wait.get(), self._state.context.attempt - 1
         if not last or self._state.has_reached(last) or not attempts:
-            self._memory.last_wait.set(name)
+            self._history.last_wait.set(name)
             self.forgive(attempts)
 
     def forgive(self, attempts: int) -> None:
         """Set how many of the job's attempts do not count."""
-        if attempts != self._memory.forgiven.get():
-            self._memory.forgiven.set(attempts, put_forgiven(self._job_id, attempts))
+        if attempts != self._history.forgiven.get():
+            self._history.forgiven.set(attempts, put_forgiven(self._job_id, attempts))
 
     def take(self, wait: Wait) -> None:
         """Make the outcome of a wait final."""
@@ -184,9 +184,9 @@ class JobWaits:
         with self._lock:
             self._state.commit()
             self.questions.close_unreached()
-            if len(awaited) > max(1, self._memory.awaited.get()):
-                self._memory.awaited.set(len(awaited))
-            self._memory.write()
+            if len(awaited) > max(1, self._history.awaited.get()):
+                self._history.awaited.set(len(awaited))
+            self._history.write()
             self._store_awaited(awaited)
             for wait in waits:
                 wait.register()
@@ -202,7 +202,7 @@ class JobWaits:
 
     def _clear_awaited(self) -> None:
         """Delete the entries of an earlier sleep, which would wake the job needlessly."""
-        if self._stored_count is None and not (self._memory.awaits_version or self._memory.awaited.has()):
+        if self._stored_count is None and not (self._history.awaits_version or self._history.awaited.has()):
             self._stored_count = 0
         if self._stored_count != 0:
             self._replace([])
@@ -216,22 +216,23 @@ class JobWaits:
 
         Each write expects the version of the first entry, because an unanswered write may arrive much later.
         """
-        job_id, run, store = self._job_id, self._memory.run, store_of_jobs()
-        count = max(1, self._memory.awaited.get())
+        job_id, run, store = self._job_id, self._history.run, store_of_jobs()
+        count = max(1, self._history.awaited.get())
         drops = [Drop(AWAITS, events.awaits_id(job_id, number)) for number in range(count)]
         self._stored_count = count
         while True:
-            same = [Expect(AWAITS, job_id, self._memory.awaits_version)]
+            same = [Expect(AWAITS, job_id, self._history.awaits_version)]
             # One change per mailbox, since a child or an ancestor may be gone.
             written = store.apply_changes([Change(drops, same, run=run), *(
                 Change([events.put_awaits(job_id, one, number, len(awaited))], same, run=run,
-                       owner="" if one.box == job_id else one.box) for number, one in enumerate(awaited))])
+                       owner="" if one.mailbox_id == job_id else one.mailbox_id)
+                for number, one in enumerate(awaited))])
             if written.done[0]:
                 self._stored_count = len(awaited)
-                self._memory.awaits_version = written.version if any(written.done[1:2]) else ABSENT
-                return all(done or one.box != self._memory.boxes[-1]
+                self._history.awaits_version = written.version if any(written.done[1:2]) else ABSENT
+                return all(done or one.mailbox_id != self._history.mailbox_ids[-1]
                            for one, done in zip(awaited, written.done[1:], strict=True))
             (stored,) = store.read_entries([ByIds(AWAITS, [job_id])]).entries
-            self._memory.awaits_version = stored[0].version if stored else ABSENT
-            if self._memory.awaits_version == same[0].version:
+            self._history.awaits_version = stored[0].version if stored else ABSENT
+            if self._history.awaits_version == same[0].version:
                 return False

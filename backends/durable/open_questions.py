@@ -1,4 +1,4 @@
-"""The questions that a run has open. Their entry in the list of approvals is written with the job's memory."""
+"""The questions that a run has open. Their entry in the list of approvals is written with the job's history."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class OpenQuestions:
 
     def __init__(self, state: RunState) -> None:
         """Set up without reading the store."""
-        self._job, self._memory = state.context, state.memory
+        self._job, self._history = state.context, state.history
         self._lock = threading.Lock()
         self._reached: set[str] = set()
         self._closed: set[Wait] = set()
@@ -35,18 +35,18 @@ class OpenQuestions:
                      for wait in waits if wait not in self._closed for name in wait.questions}
             if not asked:
                 return
-            new = [one for one in asked if self._memory.asked.get(one.name) != _mark(one)]
+            new = [one for one in asked if self._history.asked.get(one.name) != _mark(one)]
             self._reached.update(one.name for one in asked)
             # Also if nothing is new: the leader has unlisted a job that failed before an operator retried it.
             self._list(list({one.name: one for one in (*self._listed(), *asked)}.values()),
                        *(Put(DATA, question_id(job_id, one.name), asked[one].questions[one.name], job_id)
                          for one in new))
         if new:
-            self._memory.write()
+            self._history.write()
         for one in new:
             for hook in hooks.approval.values():
                 asked[one].call.in_context(hook, self._job, one)
-            self._memory.asked.put(one.name, _mark(one))
+            self._history.asked.put(one.name, _mark(one))
 
     def close(self, wait: Wait) -> None:
         """Unlist the questions of a wait that is over or cancelled."""
@@ -65,13 +65,13 @@ class OpenQuestions:
                 self._list(kept)
 
     def _listed(self) -> Sequence[Asked]:
-        data = self._memory.asking.get()
+        data = self._history.asking.get()
         return asking_in(self._job.job_id, data).waits if data else ()
 
     def _list(self, waits: Sequence[Asked], *questions: Put) -> None:
-        asking, tenant = Asking(self._memory.boxes, waits), self._job.tenant
-        self._memory.asking.set(asking.pack(), *questions,
-                                *index_writes(asking, tenant.name if tenant else None))
+        asking, tenant = Asking(self._history.mailbox_ids, waits), self._job.tenant
+        self._history.asking.set(asking.pack(), *questions,
+                                 *index_writes(asking, tenant.name if tenant else None))
 
 
 def _mark(asked: Asked) -> bytes:

@@ -11,14 +11,14 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar
 
-from callboard.backends.durable.step_memory import StepMemory, store_of_jobs
+from callboard.backends.durable.step_history import StepHistory, store_of_jobs
 from callboard.backends.executors.engine_port import execution_of
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.interpreter import process_state
 from callboard.backends.interpreter.call_sites import has_cleanup, job_frames
 from callboard.backends.system import NS, boot_ns
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.durable import memory
+from callboard.core.durable import history_format
 from callboard.core.durable.attempt_records import NO_DETAILS, CallDetails
 from callboard.core.durable.job_warnings import MESSAGE_MAX, TOO_MANY, WARNINGS_MAX, JobWarning
 from callboard.core.durable.step_arguments import difference, is_numbered, pack_checksums
@@ -76,7 +76,7 @@ class Sleeping(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Call:
+class DurableCall:
     """One call of a step or a wait.
 
     Attributes:
@@ -88,7 +88,7 @@ class Call:
         find_siblings: `siblings_of` for that task, unless it is the job's own.
         error: The exception that it raised into the job.
         replayed: True if that error was rebuilt from the store.
-        key: Its name in the job's memory.
+        key: Its name in the job's history.
         is_cleanup: True if it began as cleanup, after a stop.
         checksums: Those of its plain arguments.
         values: The arguments of a step.
@@ -102,7 +102,7 @@ class Call:
     state: RunState
     name: str
     number: int
-    outer: Call | None
+    outer: DurableCall | None
     inner: list[str] | None = None
     code: object = None
     task: Any = None
@@ -126,7 +126,7 @@ class Call:
         self.key = f"{self.number} {self.name}"
 
     @property
-    def outer_calls(self) -> list[Call]:
+    def outer_calls(self) -> list[DurableCall]:
         """The steps around it, innermost first."""
         return [] if self.outer is None else [self.outer, *self.outer.outer_calls]
 
@@ -142,7 +142,7 @@ class Call:
             self.attempt.begin_commit()
 
 
-current_step: ContextVar[Call | None] = ContextVar("callboard_step", default=None)
+current_step: ContextVar[DurableCall | None] = ContextVar("callboard_step", default=None)
 cleaning_up: ContextVar[bool] = ContextVar("callboard_cleaning_up", default=False)
 """True in a thread that works for the cleanup of a stopped run."""
 
@@ -184,8 +184,8 @@ class RunState:
         self.execution = execution_of(context)
         self.strict = self.execution.is_strict
         self.retried_errors: list[tuple[str, Exception]] = []
-        self.memory = StepMemory(context.job_id, context.token)
-        self.memory.ends_refusal = not self.execution.is_failed_hook
+        self.history = StepHistory(context.job_id, context.token)
+        self.history.ends_refusal = not self.execution.is_failed_hook
         self.changed = threading.Condition()
         self.names: set[str] = set()
         self.calls = 0
@@ -202,9 +202,10 @@ class RunState:
         self.sleeping: Sleeping | None = None
         self.stream: StreamWriter | None = None
         self.values: ValueBuffer | None = None
-        self._failed: dict[str, list[Call]] = {}
-        self._unstored: list[Call] = []
-        self._collected: dict[Call, Collection[object]] = {}  # tasks' failures, until other than their siblings go on
+        self._failed: dict[str, list[DurableCall]] = {}
+        self._unstored: list[DurableCall] = []
+        # Tasks' failures, until other than their siblings go on.
+        self._collected: dict[DurableCall, Collection[object]] = {}
         self._stand_ins: list[tuple[BaseException, str, int]] = []  # each with its message, and the calls until then
         self._order: dict[str, bytes] = {}  # like those failures, stored only if the job goes on
         self._delivered = 0
@@ -221,7 +222,7 @@ class RunState:
         if (error := self.ending()) is not None:
             raise error from error.__cause__
 
-    def claim(self, name: str) -> Call:
+    def claim(self, name: str) -> DurableCall:
         """Begin a call. Raises if the name is in use, or the run is already refused or asleep."""
         with self.changed:
             outer = self.running_step()
@@ -244,14 +245,14 @@ class RunState:
                     self._go_on_from_collected()
             else:
                 outer.inner.append(name)
-            return Call(self, name, len(self._failed.get(name, ())), outer)
+            return DurableCall(self, name, len(self._failed.get(name, ())), outer)
 
     def _record_cleanup(self, name: str) -> None:
         """Record the first call that a sleep skips on its way out. If the job never wakes up, that is a warning."""
         from callboard.core.durable.job_warnings import pack_cleanup, put_warned  # noqa: PLC0415 - few jobs have one
 
-        cleanup = self.memory.cleanup
-        if is_unwinding() and not (self.memory.knows(step_name(name)) or self.memory.is_unwritten(cleanup.key())):
+        cleanup = self.history.cleanup
+        if is_unwinding() and not (self.history.knows(step_name(name)) or self.history.is_unwritten(cleanup.key())):
             cleanup.set(pack_cleanup(self.context.token, name), put_warned(self.context.job_id))
 
     def _go_on_from_collected(self) -> None:
@@ -262,11 +263,11 @@ class RunState:
         self._collected = {call: siblings for call, siblings in self._collected.items()
                            if task in siblings and task is not call.task}
 
-    def release(self, call: Call, error: BaseException | None) -> None:
+    def release(self, call: DurableCall, error: BaseException | None) -> None:
         """End a call that has raised: the job may try its name again."""
         with self.changed:
             self.names.discard(call.name)
-            if isinstance(error, Exception) and error is not call.error and self.memory.knows(call.name):
+            if isinstance(error, Exception) and error is not call.error and self.history.knows(call.name):
                 self._undelivered[call.name] = error
 
     def has_reached(self, name: str) -> bool:
@@ -276,9 +277,9 @@ class RunState:
     def stage_order(self, key: str) -> None:
         """Record that the job gets this outcome now, after all earlier ones."""
         with self.changed:
-            self._delivered = max(self._delivered, self.memory.delivered.get()) + 1
-            self._order[self.memory.order.key(key)] = memory.pack_numbers(self._delivered, self.calls)
-            self._order[self.memory.delivered.key()] = memory.pack_numbers(self._delivered)
+            self._delivered = max(self._delivered, self.history.delivered.get()) + 1
+            self._order[self.history.order.key(key)] = history_format.pack_numbers(self._delivered, self.calls)
+            self._order[self.history.delivered.key()] = history_format.pack_numbers(self._delivered)
 
     def refuse(self, why: str) -> NoReturn:
         """Fail the job permanently, even if it catches the error."""
@@ -302,25 +303,26 @@ class RunState:
 
         warning = JobWarning(code, storable(name), storable(message[:MESSAGE_MAX]))
         with self.changed:
-            if self.memory.knows(warning.key) or self.memory.knows(TOO_MANY.key):
+            if self.history.knows(warning.key) or self.history.knows(TOO_MANY.key):
                 return
-            count = len(self.memory.warnings.names())
+            count = len(self.history.warnings.names())
             warning = warning if count < WARNINGS_MAX else TOO_MANY
             if has_store():
-                self.memory.add(warning.key, warning.message.encode(), *[put_warned(self.context.job_id)] * (not count))
+                self.history.add(warning.key, warning.message.encode(),
+                                 *[put_warned(self.context.job_id)] * (not count))
         self.execution.log_event("job.warning",
                                  {"code": warning.code, "subject": warning.name, "message": warning.message})
 
     def load(self) -> None:
-        """Read the job's memory, once."""
-        if not self.memory.is_read:
-            self.with_retries(self.memory.read)
-        if self.memory.refusal:
-            self.refuse(self.memory.refusal)
-        if self.memory.has_predecessor:
+        """Read the job's history, once."""
+        if not self.history.is_read:
+            self.with_retries(self.history.read)
+        if self.history.refusal:
+            self.refuse(self.history.refusal)
+        if self.history.has_predecessor:
             self.sleeping = Sleeping("it waits until the earlier job with its id is undone", DELAY_MAX_S, boot_ns())
             raise self.sleeping.leave()
-        if self.memory.stream_head and self.stream is None:
+        if self.history.stream_head and self.stream is None:
             self.open_stream().add()  # for the rollback of what an earlier run has left unfinished
 
     def open_stream(self) -> StreamWriter:
@@ -330,22 +332,22 @@ class RunState:
                 from callboard.backends.durable.stream_writer import StreamWriter  # noqa: PLC0415 - few jobs emit
 
                 warn = None if self.execution.is_failed_hook else self.warn
-                self.stream = StreamWriter(store_of_jobs(), self.memory, warn)
-                self.memory.stream = self.stream
+                self.stream = StreamWriter(store_of_jobs(), self.history, warn)
+                self.history.stream = self.stream
             return self.stream
 
-    def running_step(self) -> Call | None:
+    def running_step(self) -> DurableCall | None:
         """Return the step of this run that encloses the calling code, or None."""
         call = current_step.get()
         return call if call is not None and call.inner is not None and call.state is self else None
 
-    def store_arguments(self, call: Call) -> None:
-        """Add the checksums of a call's arguments to the memory."""
-        self.memory.arguments.put(call.key, pack_checksums(call.checksums or {}, call.mutated))
+    def store_arguments(self, call: DurableCall) -> None:
+        """Add the checksums of a call's arguments to the history."""
+        self.history.arguments.put(call.key, pack_checksums(call.checksums or {}, call.mutated))
 
-    def check_arguments(self, call: Call, *, is_approval: bool = False) -> None:
+    def check_arguments(self, call: DurableCall, *, is_approval: bool = False) -> None:
         """Report a call that gets the stored outcome of one with other arguments, or an answer to other details."""
-        if call.checksums is None or (stored := self.memory.arguments.get(call.key)) is None:
+        if call.checksums is None or (stored := self.history.arguments.get(call.key)) is None:
             return
         changed, doubtful, has_other_names = difference(stored, call.checksums, call.values or {})
         if changed:
@@ -369,10 +371,10 @@ class RunState:
 
     # Failures
 
-    def raise_failure(self, call: Call, error: Exception | None) -> None:
+    def raise_failure(self, call: DurableCall, error: Exception | None) -> None:
         """Raise the call's error, or else the one that it had in an earlier run, if there is any."""
         if error is None:
-            if (data := self.memory.failures.get(call.key)) is None:
+            if (data := self.history.failures.get(call.key)) is None:
                 return
             from callboard.backends.durable.step_failures import decode_failure  # noqa: PLC0415 - few steps fail
 
@@ -390,7 +392,7 @@ class RunState:
         raise error
 
     def commit(self, retrying: Collection[str] = (), *, with_values: bool = True) -> None:
-        """Add to the memory all that the job has seen, because it is about to act on it. A write is to follow.
+        """Add to the history all that the job has seen, because it is about to act on it. A write is to follow.
 
         Failures of the steps in `retrying` are left out, since a job that retries a step has not moved past it.
         """
@@ -404,21 +406,21 @@ class RunState:
                     self.store_failure(call, call.error)
             self._unstored = [call for call in self._unstored if call.name in retrying]
             while self._order:
-                self.memory.add(*self._order.popitem())
-            if self.concurrent and self.calls > self.memory.calls.get():
-                self.memory.calls.set(self.calls)
+                self.history.add(*self._order.popitem())
+            if self.concurrent and self.calls > self.history.calls.get():
+                self.history.calls.set(self.calls)
             self.concurrent = False
             # A run that is stopped in the middle of its replay has old values.
             if self.values is not None and with_values and self.execution.stopped is None and self.sleeping is None:
                 self.values.commit()
 
-    def store_failure(self, call: Call, error: Exception) -> None:
-        """Add a call's error to the memory."""
+    def store_failure(self, call: DurableCall, error: Exception) -> None:
+        """Add a call's error to the history."""
         from callboard.backends.durable.error_encoding import encode_failure  # noqa: PLC0415 - few steps fail
 
-        if not self.memory.failures.has(call.key):
+        if not self.history.failures.has(call.key):
             self.store_arguments(call)
-            self.memory.failures.put(call.key, encode_failure(error))
+            self.history.failures.put(call.key, encode_failure(error))
 
     def is_failure(self, error: BaseException) -> bool:
         """Return True if a step or wait has raised this error."""
@@ -448,7 +450,7 @@ class RunState:
 
     def _is_behind(self, calls: int) -> bool:
         """Return True if the run has made only so many calls, or has not reached the job's last wait."""
-        last = self.memory.last_wait.get()
+        last = self.history.last_wait.get()
         return self.calls == calls or (bool(last) and not self.has_reached(last))
 
     def end_try(self, names: Collection[str], error: BaseException) -> None:
@@ -468,22 +470,22 @@ class RunState:
                   and id(call.error) in handled]
         if not ended:  # the pauses of a retry loop that has given up do not count as progress
             ended = [call for call in calls if call.number and call is self._failed[call.name][-1]
-                     and memory.has_only_slept(self.memory.names(""), self.memory.failures.key(call.key))]
+                     and history_format.has_only_slept(self.history.names(""), self.history.failures.key(call.key))]
         ended += self._retried_later(error, [call for call in calls if call not in ended])
         codes = {call.code for call in ended}
         again = {call.name for call in calls if call in self._collected or _is_unseen(call, codes)}
         again.update(call.name for call in ended)
         for call in calls:
-            if call.name in again and not self.memory.knows(call.name):
-                for entries in (self.memory.failures, self.memory.tries, self.memory.order):
+            if call.name in again and not self.history.knows(call.name):
+                for entries in (self.history.failures, self.history.tries, self.history.order):
                     entries.drop(call.key)
         self._unstored = [call for call in self._unstored if call.name not in names]
 
-    def _retried_later(self, error: BaseException, calls: Collection[Call]) -> list[Call]:
+    def _retried_later(self, error: BaseException, calls: Collection[DurableCall]) -> list[DurableCall]:
         """Return the stored failures whose handler asks for a retry, if the job is strict. Otherwise warn."""
         handled = {key for part in parts_of(error) if isinstance(part, RetryLater) and not self.is_failure(part)
                    and not part.__suppress_context__ and part.__context__ for key in causes_of(part.__context__)}
-        found = [call for call in calls if id(call.error) in handled and self.memory.failures.has(call.key)]
+        found = [call for call in calls if id(call.error) in handled and self.history.failures.has(call.key)]
         for call in () if self.strict else found:
             self.add_warning("step_not_retried", call.name,
                              f"RetryLater does not retry {call.name!r}, since the job went on after its failure: to "
@@ -495,7 +497,7 @@ class RunState:
         """The steps whose stored failure this run has raised again, and later runs will."""
         with self.changed:
             return [name for name, calls in self._failed.items() if calls[-1].replayed and name not in self.names
-                    and self.memory.failures.get(calls[-1].key)]
+                    and self.history.failures.get(calls[-1].key)]
 
     # The store
 
@@ -551,7 +553,7 @@ def is_unwinding() -> bool:
     return error is not None and (not isinstance(error, Exception) or isinstance(error, Snooze | TimeLimitExceeded))
 
 
-def _is_unseen(call: Call, codes: Collection[object]) -> bool:
+def _is_unseen(call: DurableCall, codes: Collection[object]) -> bool:
     """Return True if a new failure still lies in a task, or in a thread pool beside one that ended the attempt."""
     if call.replayed or call.error is None:
         return False

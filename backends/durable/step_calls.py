@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.durable import stops
 from callboard.backends.durable.run_state import current_step, in_loop
 from callboard.backends.durable.step_attempts import Attempt
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.durable.step_records import (
     attempt_entry,
     bounded_error,
@@ -32,7 +32,7 @@ from callboard.backends.interpreter.statements import is_database_error, replace
 from callboard.core.definitions.hooks import hooks
 from callboard.core.definitions.step_policy import policy_of
 from callboard.core.durable.attempt_records import CANCELLED, AttemptRecord, CallDetails
-from callboard.core.durable.memory import Begun, Tries
+from callboard.core.durable.history_format import Begun, Tries
 from callboard.core.durable.step_arguments import IGNORED, checksums
 from callboard.core.error_record import error_record
 from callboard.core.errors import InvalidArgument, PermanentError, Snooze, StaleToken, StepFailed, TimeLimitExceeded
@@ -43,9 +43,9 @@ from callboard.core.execution.stopping import StepTimeout, stop_in, unwrapped
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 
-    from callboard.backends.durable.run_state import Call
+    from callboard.backends.durable.run_state import DurableCall
     from callboard.backends.durable.step_transactions import Transaction
-    from callboard.backends.durable.waits import Rank, Seen
+    from callboard.backends.durable.waits import PolledOutcomes, Rank
     from callboard.backends.interpreter.call_sites import Passed
     from callboard.core.records import ErrorRecord
 
@@ -71,7 +71,7 @@ class StepCall(Checkpoint):
     cancels = 0
     """The cancels that its task had before the call."""
 
-    def __init__(self, call: Call, function: Callable[..., Any], args: Sequence[Any],
+    def __init__(self, call: DurableCall, function: Callable[..., Any], args: Sequence[Any],
                  kwargs: Mapping[str, Any], passed: Passed) -> None:
         """Prepare the step without calling its function."""
         super().__init__(call)
@@ -91,12 +91,12 @@ class StepCall(Checkpoint):
         """True if `restore` has to call the store."""
         if not self.state.runs_steps:
             return not self.has_outcome
-        return self._retry_s is not None or (self.memory.tries.has(self.call.key) and not self.has_outcome)
+        return self._retry_s is not None or (self.history.tries.has(self.call.key) and not self.has_outcome)
 
     @property
     def is_in_memory(self) -> bool:
-        """True unless its result has yet to be stored, or lies outside the job's memory."""
-        return not self.memory.is_unwritten(self.name) and reference_in(self.memory.find(self.name) or b"") is None
+        """True unless its result has yet to be stored, or lies outside the job's history."""
+        return not self.history.is_unwritten(self.name) and reference_in(self.history.find(self.name) or b"") is None
 
     def restore(self) -> None:
         """Find out when the next attempt is due, and store that after one has failed."""
@@ -106,8 +106,8 @@ class StepCall(Checkpoint):
         if self._retry_s is not None:
             if self.state.execution.leftovers.is_broken:  # the job sleeps, and goes on in another process
                 self._retry_s = max(self._retry_s, _SLEEP_MIN_MS / 1000)
-            self.memory.tries.put(key, self._tries._replace(due_ms=now_ms + round(self._retry_s * 1000)))
-        self._tries, self._retry_s = self.memory.tries.get(key), None
+            self.history.tries.put(key, self._tries._replace(due_ms=now_ms + round(self._retry_s * 1000)))
+        self._tries, self._retry_s = self.history.tries.get(key), None
         if self._tries.stopped_in is not None and self.state.was_retried_since(self._tries.stopped_in):
             self._tries = Tries()
         due_ms = self._tries.due_ms
@@ -115,12 +115,12 @@ class StepCall(Checkpoint):
         self.begun = Begun(now_ms, due_ms if sleeps else None)
         self._pause_s = 0.0 if sleeps else max(0, due_ms - now_ms) / 1000
 
-    def rank(self, seen: Seen) -> Rank | None:
+    def rank(self, seen: PolledOutcomes) -> Rank | None:
         """See `Wait`."""
         if self.call.in_transaction and self.has_outcome and not self.has_failed:
             return 0, 0  # its rows are committed, so it has won any race that is still open
         if self.has_outcome:
-            return self.done_rank() if self.error is None else (self.memory.now_ms(), 0)
+            return self.done_rank() if self.error is None else (self.history.now_ms(), 0)
         return (0, 0) if self.begun.until_ms is None else super().rank(seen)
 
     @property
@@ -351,28 +351,28 @@ class StepCall(Checkpoint):
     def _traced(self) -> ExitStack:
         with ExitStack() as stack:
             for hook in hooks.around_step:
-                stack.enter_context(hook(self.name, next_attempt(self.memory, self.name), lambda: self.call.details))
+                stack.enter_context(hook(self.name, next_attempt(self.history, self.name), lambda: self.call.details))
             return stack.pop_all()
 
     def _begin_record(self) -> None:
         if self.state.execution.records_arguments:
             self.call.details = CallDetails(short_arguments(self._function, self._values,
                                                             in_transaction=self.call.in_transaction))
-        self._started_ms, self._failure_number = self.memory.now_ms(), 0
+        self._started_ms, self._failure_number = self.history.now_ms(), 0
 
     def _record(self, error: ErrorRecord | None) -> AttemptRecord:
-        now_ms, number = self.memory.now_ms(), 0 if error is None else next_attempt(self.memory, self.name)
+        now_ms, number = self.history.now_ms(), 0 if error is None else next_attempt(self.history, self.name)
         return AttemptRecord(now_ms, now_ms - self._started_ms, self.call.details, number,
-                             error and bounded_error(self.memory, number, error))
+                             error and bounded_error(self.history, number, error))
 
     def _record_failure(self, error: ErrorRecord) -> None:
         """Record the current attempt as failed. A stop is reported by several threads, and counts once."""
         with self.state.changed:
-            if self._failure_number or self.memory.knows(self.name):
+            if self._failure_number or self.history.knows(self.name):
                 return
             record = self._record(error)
             self._failure_number = record.number
-            self.memory.attempts.put(attempt_entry(self.name, record.number), record)
+            self.history.attempts.put(attempt_entry(self.name, record.number), record)
         self._log_failure(record)
 
     def _log_failure(self, record: AttemptRecord) -> None:
@@ -428,8 +428,8 @@ class StepCall(Checkpoint):
         if isinstance(stop := self.state.execution.stopped, Snooze):
             return
         if self._policy is not None:
-            tries = Tries(attempts, self.memory.now_ms(), ("Timeout", _STOPPED), self.state.context.token)
-            self.memory.tries.put(self.call.key, tries)
+            tries = Tries(attempts, self.history.now_ms(), ("Timeout", _STOPPED), self.state.context.token)
+            self.history.tries.put(self.call.key, tries)
         self._record_failure(error_record(CANCELLED, _STOPPED) if stop is None else self._described(stop))
 
     def _ignore_changed_arguments(self) -> None:
@@ -452,13 +452,13 @@ class StepCall(Checkpoint):
             self._ignore_changed_arguments()
             self.state.store_arguments(self.call)
             record = self._record(None if self.call.handled_error is None else self._described(self.call.handled_error))
-            self.memory.add(self.name, data, record=record.pack())
+            self.history.add(self.name, data, record=record.pack())
             self._log_failure(record)
             if self._failure_number:  # it was stopped, and has finished all the same
-                self.memory.attempts.drop(attempt_entry(self.name, self._failure_number))
+                self.history.attempts.drop(attempt_entry(self.name, self._failure_number))
         except InvalidArgument as error:
             self._record_failure(self._described(error))
-            self.memory.refuse(self.name, error)
+            self.history.refuse(self.name, error)
             raise
         if self.call.outer is None and not self.call.is_cleanup:
             self.state.last_step = self.name
@@ -476,7 +476,7 @@ class StepCall(Checkpoint):
         if self._retry_s is None:
             self._give_up(record, error)
             return
-        self.memory.tries.put(self.call.key, self._tries)  # it counts, even if a stop comes next
+        self.history.tries.put(self.call.key, self._tries)  # it counts, even if a stop comes next
         self.state.retried_errors.append((self.name, error))
 
     def _give_up(self, record: ErrorRecord, cause: Exception | None) -> None:
@@ -493,10 +493,10 @@ class StepCall(Checkpoint):
             self.state.check_arguments(self.call)
         return super().result()
 
-    def take(self, seen: Seen) -> None:
+    def take(self, seen: PolledOutcomes) -> None:
         """See `Checkpoint`. The failure of a step with attempts of its own is stored like a result."""
         if isinstance(self.error, StepFailed):
-            self.memory.write()
+            self.history.write()
         super().take(seen)
 
     def value(self) -> Any:

@@ -14,7 +14,7 @@ from callboard.core.records import ErrorRecord
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from callboard.backends.durable.step_memory import StepMemory
+    from callboard.backends.durable.step_history import StepHistory
 
 ERRORS_MAX: Final = 1_000
 """The errors that are kept of one step. A further one replaces the last."""
@@ -26,24 +26,24 @@ _TRACEBACK_MAX: Final = 4_000
 
 
 def attempt_entry(name: str, number: int) -> str:
-    """Return the name of a failed attempt's entry in the job's memory."""
+    """Return the name of a failed attempt's entry in the job's history."""
     return f"{min(number, ERRORS_MAX)} {name}"
 
 
-def next_attempt(memory: StepMemory, name: str) -> int:
+def next_attempt(history: StepHistory, name: str) -> int:
     """Return the number of a step's next attempt, counted over all runs."""
-    if last := memory.attempts.get(attempt_entry(name, ERRORS_MAX)):
+    if last := history.attempts.get(attempt_entry(name, ERRORS_MAX)):
         return last.number + 1
-    return next(n for n in range(1, ERRORS_MAX + 1) if not memory.attempts.has(attempt_entry(name, n)))
+    return next(n for n in range(1, ERRORS_MAX + 1) if not history.attempts.has(attempt_entry(name, n)))
 
 
-def bounded_error(memory: StepMemory, number: int, error: ErrorRecord) -> ErrorRecord:
+def bounded_error(history: StepHistory, number: int, error: ErrorRecord) -> ErrorRecord:
     """Return an attempt's error as it is to be stored, and count its traceback."""
     message, trace = without_passwords(error.message), ""
-    count = memory.tracebacks.get()
+    count = history.tracebacks.get()
     if error.traceback and number <= STEP_TRACEBACKS_MAX and count < JOB_TRACEBACKS_MAX:
         trace = _short_traceback(without_passwords(error.traceback))
-        memory.tracebacks.set(count + 1)
+        history.tracebacks.set(count + 1)
     return ErrorRecord(error.kind, message[:_MESSAGE_MAX] + CUT * (len(message) > _MESSAGE_MAX), trace)
 
 

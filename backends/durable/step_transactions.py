@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.interpreter.imported import imported
 from callboard.backends.interpreter.statement_hooks import install, install_async
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator
     from contextlib import AbstractContextManager
 
-    from callboard.backends.durable.run_state import Call
+    from callboard.backends.durable.run_state import DurableCall
     from callboard.backends.store.sql.store import SqlStore
 
 _EARLY: Final = ("has committed before it returned, so a retry writes those rows again: leave the commit to the "
@@ -49,10 +49,10 @@ class Transaction:
         is_stand_in: True if the store is that of a test or a replay, and so in no database.
     """
 
-    def __init__(self, call: Call, encode: Callable[[object], bytes]) -> None:
+    def __init__(self, call: DurableCall, encode: Callable[[object], bytes]) -> None:
         """Refuse a store that can't take part."""
         self._call, self._encode, self._store = call, encode, cast("SqlStore", store_of_jobs())
-        self._job_id, self._token = call.state.memory.run
+        self._job_id, self._token = call.state.history.run
         self._result_id = f"{self._job_id} tx {sha256(call.name.encode(errors='replace')).hexdigest()[:32]}"
         self._lock = Put(STEP, f"{self._result_id} lock", pack_steps({}, ""), self._job_id)
         self._fence: Put | None = None
@@ -172,7 +172,7 @@ class Transaction:
         except InvalidArgument as error:
             self._refuse_connection(error)
         # Pruning removes another run's lock and result. An old snapshot hides that from a read, but not from an insert.
-        is_pruned = self._fence is not None and self._store.claim_within([self._fence], connection, rings="")
+        is_pruned = self._fence is not None and self._store.claim_within([self._fence], connection, topic="")
         with self._store.reading_within(connection):
             if is_pruned or not self._holds_job():
                 raise self._stale()
@@ -192,7 +192,7 @@ class Transaction:
         return raising([(after_s, lambda _: cancel_statements(statements_in(stacks_of(threads)), leftovers))])
 
     def _claim(self, put: Put, connection: object) -> None:
-        if not self._store.claim_within([put], connection, rings=""):
+        if not self._store.claim_within([put], connection, topic=""):
             raise self._conflict()
 
     def _conflict(self) -> Conflict:

@@ -16,7 +16,7 @@ from callboard.core.execution.error_groups import decisive
 from callboard.core.execution.stopping import StepTimeout, as_stopped
 
 if TYPE_CHECKING:
-    from callboard.backends.durable.run_state import Call, RunState
+    from callboard.backends.durable.run_state import DurableCall, RunState
     from callboard.backends.durable.step_attempts import Attempt
 
 WAIT_MAX_S: Final = 30.0
@@ -29,7 +29,7 @@ _POLL_S: Final = 0.05
 """Nothing signals the end of a subprocess's child, or that a thread has begun another statement."""
 
 
-def stop_of(call: Call) -> Exception | None:
+def stop_of(call: DurableCall) -> Exception | None:
     """Return the error that has stopped the run or a step around this call, unless the call is cleanup."""
     if call.is_cleanup:
         return None
@@ -43,7 +43,7 @@ def stop_of(call: Call) -> Exception | None:
     return call.state.execution.stopped
 
 
-def admit(call: Call) -> None:
+def admit(call: DurableCall) -> None:
     """Let a call begin. After a stop, raise that again unless the caller is cleaning up."""
     if (error := stop_of(call)) is None:
         return
@@ -56,14 +56,14 @@ def admit(call: Call) -> None:
         return
     state = call.state
     state.skipped_calls += 1
-    if is_unwinding() and not state.memory.knows(call.name):
+    if is_unwinding() and not state.history.knows(call.name):
         state.add_warning("step_skipped", call.name, (
             f"{call.name!r} was skipped in the handler of a cancel, timeout or snooze: if it is cleanup, end that "
             "block with `raise`, or use job.compensate"))
     raise_stop(state, error)
 
 
-def stop_from(call: Call, error: Exception) -> NoReturn:
+def stop_from(call: DurableCall, error: Exception) -> NoReturn:
     """Stop the run, since a snooze or the job's timeout has come out of this call."""
     execution = call.state.execution
     if execution.stopped is None or (isinstance(execution.stopped, Snooze) and decisive(
@@ -92,7 +92,7 @@ def raise_stop(state: RunState, error: Exception) -> NoReturn:
     raise as_stopped(error) from None
 
 
-def unfinished(state: RunState, call: Call | None = None) -> list[Attempt]:
+def unfinished(state: RunState, call: DurableCall | None = None) -> list[Attempt]:
     """Return the stopped attempts to wait for before this call, or before the run ends. Report those that overstay."""
     if call is not None and any(one.is_cleanup for one in (call, *call.outer_calls)):
         return []  # the job is killed within seconds
@@ -136,7 +136,7 @@ def report_stuck(state: RunState, stopped_ns: int) -> bool:
     return bool(running)
 
 
-def wait_for_stopped(state: RunState, call: Call | None = None) -> None:
+def wait_for_stopped(state: RunState, call: DurableCall | None = None) -> None:
     """Block until the work of stopped steps has ended, and cancel its statements meanwhile."""
     while state.stopped_attempts and (attempts := unfinished(state, call)):
         for attempt in attempts:
@@ -144,7 +144,7 @@ def wait_for_stopped(state: RunState, call: Call | None = None) -> None:
         time.sleep(_POLL_S)
 
 
-async def await_stopped(state: RunState, call: Call | None = None) -> None:
+async def await_stopped(state: RunState, call: DurableCall | None = None) -> None:
     """Do as `wait_for_stopped` without blocking the event loop."""
     import asyncio  # noqa: PLC0415 - async jobs only
 

@@ -14,7 +14,7 @@ from zlib import crc32
 from callboard.backends.forks import renew_in_children
 from callboard.backends.store.refusals import StoreClosed
 from callboard.backends.threads import started
-from callboard.core.durable.memory import is_result
+from callboard.core.durable.history_format import is_result
 from callboard.core.durable.streams import (
     NOT_REPLAYED,
     REORDERED,
@@ -40,7 +40,7 @@ from callboard.core.kv.values import ABSENT, ByIds, Change
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
-    from callboard.backends.durable.step_memory import StepMemory
+    from callboard.backends.durable.step_history import StepHistory
     from callboard.core.durable.job_warnings import WarningCode
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
@@ -62,13 +62,13 @@ class StreamWriter:
         error: The error that prevents further writes.
     """
 
-    def __init__(self, store: JobStore, memory: StepMemory,
+    def __init__(self, store: JobStore, history: StepHistory,
                  warn: Callable[[WarningCode, str, str], None] | None) -> None:
         """Set up the buffer without reading the store. `warn` reports a replay that changes the order."""
         self.store = store
         self.writing = threading.Lock()
         self.error: Exception | None = None
-        self._memory = memory
+        self._history = history
         self._lock = threading.Lock()
         self._warn = warn
         self._replay = StreamReplay()
@@ -110,7 +110,7 @@ class StreamWriter:
         """Record the pieces outside steps so far: they may come from these running steps, which a replay skips."""
         count = len(self._sums) - 1
         for step in steps:
-            self._memory.emitted.put(step, (count, self._sums[count]))
+            self._history.emitted.put(step, (count, self._sums[count]))
 
     def add(self, *entries: Entry) -> None:
         """Buffer entries, and have them written soon."""
@@ -147,13 +147,13 @@ class StreamWriter:
 
     def returned(self, add_warning: Callable[[WarningCode, str, str], None]) -> None:
         """Roll back the pieces of all steps without a result, such as the losers of a race, and report lost ones."""
-        for name in self._memory.emitted.names() if self._warn is not None else ():
-            count, checksums = self._memory.emitted.get(name)
-            if self._memory.knows(name) and checksums not in self._sums[count : count + 1]:
+        for name in self._history.emitted.names() if self._warn is not None else ():
+            count, checksums = self._history.emitted.get(name)
+            if self._history.knows(name) and checksums not in self._sums[count : count + 1]:
                 add_warning("stream_not_replayed", name, NOT_REPLAYED.format(name))
                 break
         self._mark(Mark.RETURNED)
-        if steps := [step for step in self._steps.copy() if step is not None and not self._memory.knows(step)]:
+        if steps := [step for step in self._steps.copy() if step is not None and not self._history.knows(step)]:
             self.add(*(Entry(step, None) for step in steps))
 
     def check(self) -> None:
@@ -197,12 +197,12 @@ class StreamWriter:
 
     def make_chunks(self) -> None:
         """Encode the buffer. A run's first chunk rolls back what earlier runs have left unfinished."""
-        memory = self._memory
-        memory.read(self.store)
+        history = self._history
+        history.read(self.store)
         first = self._first or self._begin()
         with self._lock:
             head = self._chunks[-1].head if self._chunks else first
-            new = append(head, self._replay.filter(self._entries), memory.run[1], memory.is_stored)
+            new = append(head, self._replay.filter(self._entries), history.run[1], history.is_stored)
             self._entries = []
             self._chunks += new
             self._count_buffer()
@@ -212,11 +212,11 @@ class StreamWriter:
 
     def _begin(self) -> Head:
         """Prepare the rollbacks of earlier runs' pieces. Those outside steps stay if a finished step's follow them."""
-        memory = self._memory
-        head = self._take_head(memory.stream_head)
-        rollbacks = [Entry(step, None) for step in head.open_steps if step is not None and not memory.is_stored(step)]
-        if None in head.open_steps and any(map(is_result, memory.names(""))):
-            self._replay = StreamReplay([*read_entries(self.store, memory.run[0], head), *rollbacks],
+        history = self._history
+        head = self._take_head(history.stream_head)
+        rollbacks = [Entry(step, None) for step in head.open_steps if step is not None and not history.is_stored(step)]
+        if None in head.open_steps and any(map(is_result, history.names(""))):
+            self._replay = StreamReplay([*read_entries(self.store, history.run[0], head), *rollbacks],
                                         STREAM_MAX_BYTES // 2 - head.size_bytes)
         with self._lock:
             self._entries[:0] = rollbacks if self._replay.expected else [Entry(step, None) for step in head.open_steps]
@@ -242,12 +242,12 @@ class StreamWriter:
         while self._sent < len(self._chunks) and size_bytes < _WRITE_BYTES:
             size_bytes += len(self._chunks[self._sent].data)
             self._sent += 1
-        return put_chunks(self._memory.run, self._chunks[self._stored : self._sent], self._version), size_bytes
+        return put_chunks(self._history.run, self._chunks[self._stored : self._sent], self._version), size_bytes
 
     def written(self, version: int | None) -> None:
         """Record the result of writing `change`; None if it was refused. Raises StaleToken and store errors."""
         if version is None:  # an answer was lost, or a write, or the run is over
-            job_id, heads = self._memory.run[0], [self._first, *(chunk.head for chunk in self._chunks)]
+            job_id, heads = self._history.run[0], [self._first, *(chunk.head for chunk in self._chunks)]
             (entries,) = self.store.read_entries([ByIds(DATA, [stream_id(job_id)])]).entries
             head, version = head_in(entries[0].data if entries else None), entries[0].version if entries else ABSENT
             if version == self._version or head not in heads:

@@ -1,4 +1,4 @@
-"""`job.publish`: the values of one run, until they are written with its memory."""
+"""`job.publish`: the values of one run, until they are written with its history."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import threading
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.durable.inbox import box_of
+from callboard.core.durable.inbox import inbox_id_of
 from callboard.core.durable.published import NAMES_MAX, history_entry, put_publisher, put_value, value_name
 from callboard.core.errors import PermanentError
 from callboard.core.execution.result import encode_result
@@ -14,7 +14,7 @@ from callboard.core.execution.result import encode_result
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.backends.durable.step_memory import StepMemory
+    from callboard.backends.durable.step_history import StepHistory
 
 _WRITE_MAX_BYTES: Final = 1 << 20
 _DIGEST_BYTES: Final = 12
@@ -27,16 +27,16 @@ class ValueBuffer:
         has_failed: True from the error that ends the run until `commit_after_error`.
     """
 
-    def __init__(self, memory: StepMemory, serial: str | None, has_reached: Callable[[str], bool]) -> None:
+    def __init__(self, history: StepHistory, serial: str | None, has_reached: Callable[[str], bool]) -> None:
         """Start empty, without reading the store."""
-        self._memory, self._has_reached = memory, has_reached
-        self._box = box_of(memory.run[0], serial)
+        self._history, self._has_reached = history, has_reached
+        self._inbox_id = inbox_id_of(history.run[0], serial)
         self._is_past_replay = self.has_failed = False
         self._lock = threading.Lock()
         self._names: set[str] = set()
         self._buffered: dict[str, bytes] = {}
         self._committed: dict[str, bytes] = {}
-        memory.add_more = self._add_batch
+        history.add_more = self._add_batch
 
     def publish(self, name: str, value: object) -> None:
         """Keep a copy of a value. Raises as `JobContext.publish`."""
@@ -50,13 +50,13 @@ class ValueBuffer:
 
     def commit_after_error(self) -> None:
         """Commit, unless the run has failed in the middle of its replay. Raises store errors."""
-        self._memory.read()
-        if self._is_past_replay or all(map(self._has_reached, self._memory.last_calls)):
+        self._history.read()
+        if self._is_past_replay or all(map(self._has_reached, self._history.last_calls)):
             self.commit()
         self.has_failed = False
 
     def commit(self) -> None:
-        """Have the memory's next write store the values that have changed. The memory must be read."""
+        """Have the history's next write store the values that have changed. The history must be read."""
         with self._lock:
             self._is_past_replay = True
             self._committed |= self._buffered
@@ -64,15 +64,15 @@ class ValueBuffer:
         self._add_batch()
 
     def _add_batch(self) -> bool:
-        """Add as many committed values to the memory as one write takes. Return False if there was none."""
-        memory, job_id, size_bytes = self._memory, self._memory.run[0], 0
+        """Add as many committed values to the history as one write takes. Return False if there was none."""
+        history, job_id, size_bytes = self._history, self._history.run[0], 0
         with self._lock:
             while self._committed and size_bytes < _WRITE_MAX_BYTES:
                 data = self._committed.pop(name := next(iter(self._committed)))
-                if memory.find(entry := history_entry(name)) != (digest := sha256(data).digest()[:_DIGEST_BYTES]):
-                    puts = [put_value(job_id, name, data, memory.now_ms())]
-                    if self._box != job_id:
-                        puts.append(put_publisher(self._box, name, job_id))
-                    memory.add(entry, digest, *puts)
+                if history.find(entry := history_entry(name)) != (digest := sha256(data).digest()[:_DIGEST_BYTES]):
+                    puts = [put_value(job_id, name, data, history.now_ms())]
+                    if self._inbox_id != job_id:
+                        puts.append(put_publisher(self._inbox_id, name, job_id))
+                    history.add(entry, digest, *puts)
                     size_bytes += len(data)
         return size_bytes > 0

@@ -7,10 +7,10 @@ from datetime import datetime
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.core.checks import from_now
 from callboard.core.durable.events import Awaited, WaitKind
-from callboard.core.durable.memory import Begun
+from callboard.core.durable.history_format import Begun
 from callboard.core.errors import InvalidArgument, StaleToken
 from callboard.core.execution.result import reference_in
 from callboard.core.kv.kinds import EVENT
@@ -21,7 +21,7 @@ from callboard.core.storage.job_states import in_parts, states_of
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.backends.durable.run_state import Call
+    from callboard.backends.durable.run_state import DurableCall
     from callboard.core.durable.history import Primitive
     from callboard.core.kv.values import KvEntry
     from callboard.core.records import JobRecord
@@ -31,7 +31,7 @@ Rank = tuple[int, int]
 
 
 @dataclass(slots=True)
-class Seen:
+class PolledOutcomes:
     """A run's latest view of the things that it waits for.
 
     Attributes:
@@ -81,12 +81,12 @@ class Wait:
     questions: Mapping[str, bytes] = MappingProxyType({})
     _timeout: object = None
 
-    def __init__(self, call: Call) -> None:
+    def __init__(self, call: DurableCall) -> None:
         """Create the wait without reading the store."""
         self.call = call
         self.name = call.name
         self.state = call.state
-        self.memory = call.state.memory
+        self.history = call.state.history
         self.job_id = call.state.context.job_id
         self.begun = Begun(0)
         self.is_new = True
@@ -94,19 +94,19 @@ class Wait:
 
     def restore(self) -> None:
         """Read what an earlier run decided about it."""
-        if (begun := self.memory.waits(self.primitive).get(self.name)) is not None:
+        if (begun := self.history.waits(self.primitive).get(self.name)) is not None:
             self.begun, self.is_new = begun, False
 
     def resume(self) -> None:
         """Continue a wait that the job has cancelled. It keeps its deadline; without one, this call's counts."""
-        if self._timeout is not None and self.begun.until_ms is None and not self.memory.knows(self.name):
-            self.memory.waits(self.primitive).drop(self.name)
+        if self._timeout is not None and self.begun.until_ms is None and not self.history.knows(self.name):
+            self.history.waits(self.primitive).drop(self.name)
             self.is_new = True
 
     def begin(self, now_ms: int) -> None:
         """Decide its deadline, for all later runs."""
         self.begun = Begun(now_ms, self.deadline_ms(now_ms))
-        self.memory.waits(self.primitive).put(self.name, self.begun)
+        self.history.waits(self.primitive).put(self.name, self.begun)
 
     def deadline_ms(self, now_ms: int) -> int | None:
         """Return the deadline of a wait that begins now."""
@@ -121,10 +121,10 @@ class Wait:
         """Return the children whose end can end it."""
         return ()
 
-    def review(self, seen: Seen) -> None:
+    def review(self, seen: PolledOutcomes) -> None:
         """Discard the outcomes in `seen` that do not count for this wait."""
 
-    def rank(self, seen: Seen) -> Rank | None:
+    def rank(self, seen: PolledOutcomes) -> Rank | None:
         """Return when it was over, or None if it is not."""
         until_ms = self.begun.until_ms
         return (until_ms, NUMBER_MAX) if until_ms is not None and until_ms <= seen.now_ms else None
@@ -142,7 +142,7 @@ class Wait:
     def cancel(self) -> None:
         """Give up an outcome that the job's cancelled task has not received. It does not block."""
 
-    def take(self, seen: Seen) -> None:
+    def take(self, seen: PolledOutcomes) -> None:
         """Make its outcome final."""
 
     def value(self) -> Any:
@@ -156,7 +156,7 @@ class Wait:
     @property
     def has_failed(self) -> bool:
         """True if its outcome is a failure, of this run or an earlier one."""
-        return self.error is not None or self.memory.failures.has(self.call.key)
+        return self.error is not None or self.history.failures.has(self.call.key)
 
 
 class Checkpoint(Wait):
@@ -167,21 +167,21 @@ class Checkpoint(Wait):
     @property
     def has_outcome(self) -> bool:
         """True if it has a result or a failure."""
-        return self.has_failed or self.memory.knows(self.name)
+        return self.has_failed or self.history.knows(self.name)
 
     def done_rank(self) -> Rank:
         """Return when it got its outcome."""
-        done = self.memory.done_at.get(self.name)
+        done = self.history.done_at.get(self.name)
         return (0 if done is None else done.since_ms), 0
 
-    def take(self, seen: Seen) -> None:
+    def take(self, seen: PolledOutcomes) -> None:
         """Store the result, and read all of a large one."""
         del seen
         if self.has_failed:
             return
-        if self.memory.is_unwritten(self.name):
-            self.memory.write()
-        self.data = whole_result(self.memory.find(self.name) or b"")
+        if self.history.is_unwritten(self.name):
+            self.history.write()
+        self.data = whole_result(self.history.find(self.name) or b"")
 
 
 class Sleep(Wait):
@@ -189,7 +189,7 @@ class Sleep(Wait):
 
     primitive = "sleep"
 
-    def __init__(self, call: Call, after: object) -> None:
+    def __init__(self, call: DurableCall, after: object) -> None:
         """Keep the time unchecked: only that of the first run counts."""
         super().__init__(call)
         self._after = after

@@ -15,7 +15,7 @@ _ABANDON_S: Final = 0.1
 """The interval at which a waiting call checks whether its job still wants it."""
 
 
-class Call:
+class StoreCall:
     """One store call, with a lock in place of a `Future`, which takes more CPU.
 
     Attributes:
@@ -49,10 +49,10 @@ class Lane:
         self._free, self._stall_s = width, stall_s
         self._run_group, self._group_max = run_group, group_max
         self._lock = threading.Lock()
-        self.waiting: dict[Call, None] = {}
+        self.waiting: dict[StoreCall, None] = {}
         self._answered_s = 0.0
 
-    def call(self, call: Call) -> Any:
+    def call(self, call: StoreCall) -> Any:
         """Return the result or the store's error. Raises StoreUnavailable in a stall, ConnectionError if abandoned."""
         with self._lock:
             if is_first := self._free > 0:
@@ -65,7 +65,7 @@ class Lane:
             self._lead(call)
         return call.outcome
 
-    def _wait(self, call: Call) -> None:
+    def _wait(self, call: StoreCall) -> None:
         begun_s = time.monotonic()
         while not call.woken.acquire(timeout=_ABANDON_S):
             is_abandoned = call.is_abandoned()
@@ -80,7 +80,7 @@ class Lane:
                 f"job store: the calls of this node's other jobs have had no answer for {self._stall_s:g} s, "
                 "and take the connections that connections_max allows; nothing was sent")
 
-    def _lead(self, first: Call) -> None:
+    def _lead(self, first: StoreCall) -> None:
         group = [first] if first.items is None else self._gather(first)
         outcomes = self._outcomes(group)
         with self._lock:
@@ -95,14 +95,14 @@ class Lane:
             call.outcome, call.is_done = outcome, True
             call.woken.release()
 
-    def _gather(self, first: Call) -> list[Call]:
+    def _gather(self, first: StoreCall) -> list[StoreCall]:
         with self._lock:
             others = [call for call in self.waiting if call.items is not None][: self._group_max - 1]
             for call in others:
                 del self.waiting[call]
         return [first, *others]
 
-    def _outcomes(self, group: list[Call]) -> Sequence[Any]:
+    def _outcomes(self, group: list[StoreCall]) -> Sequence[Any]:
         try:
             if len(group) == 1 or self._run_group is None:
                 return [group[0].run()]

@@ -16,7 +16,7 @@ from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.relay.commits import GroupCommit
-from callboard.backends.relay.lanes import Call, Lane
+from callboard.backends.relay.lanes import Lane, StoreCall
 from callboard.backends.relay.wire import DECLINED, READS, REQUEST_MAX_BYTES, WRITES, Connection, encode_error, frame
 from callboard.backends.system import readable
 from callboard.backends.threads import started
@@ -125,7 +125,7 @@ class RelayServer:
                 raise CodecError("it sent something that is not a store call of a job")
 
     def _call(self, name: str, args: Any, kwargs: Any, sock: socket.socket) -> object:
-        call = Call(partial(getattr(self._store, name), *args, **kwargs), partial(readable, 0.0, sock.fileno()))
+        call = StoreCall(partial(getattr(self._store, name), *args, **kwargs), partial(readable, 0.0, sock.fileno()))
         if name == "read_entries" and not any((*args[1:], *kwargs.values())):
             call.items = args[0]
         return (self.reads if name in READS else self.writes).call(call)

@@ -160,8 +160,8 @@ class Encryptor:
             return data
         return self._piece(*self._first, os.urandom(_SALT), data, f"{what}\0{owner}")
 
-    def _piece(self, key_id: bytes, key: bytes, salt: bytes, data: bytes, place: str) -> bytes:
-        made: bytes = self._of(key, salt).encrypt(_NONCE, data, place.encode())
+    def _piece(self, key_id: bytes, key: bytes, salt: bytes, data: bytes, position: str) -> bytes:
+        made: bytes = self._of(key, salt).encrypt(_NONCE, data, position.encode())
         return SEALED + key_id + salt + made
 
     def open(self, data: bytes, what: str, owner: str) -> bytes:
@@ -439,9 +439,9 @@ class _Joining(_Encrypted):
         inner = cast("Any", self._inner)
         return cast("PushReceipt", inner.push_within(self._jobs(jobs), connection))
 
-    def claim_within(self, puts: Sequence[Put], connection: object, *, rings: str) -> bool:
+    def claim_within(self, puts: Sequence[Put], connection: object, *, topic: str) -> bool:
         inner = cast("Any", self._inner)
-        return bool(inner.claim_within([self._put(one) for one in puts], connection, rings=rings))
+        return bool(inner.claim_within([self._put(one) for one in puts], connection, topic=topic))
 
 
 class _Ahead(_Encrypted):

@@ -17,7 +17,7 @@ from callboard.api.link_pages import POLICY, page
 from callboard.api.offers import Offers
 from callboard.api.problems import TEMPORARY, Refusal, refusal_of
 from callboard.api.scopes import KeyScopes
-from callboard.api.service import TICK_S, Call, Service, mask_credentials_in_logs
+from callboard.api.service import TICK_S, ApiCall, Service, mask_credentials_in_logs
 from callboard.api.webhooks import is_probe
 from callboard.client import Client
 from callboard.config.api_tokens import api_keys, base_url
@@ -42,7 +42,7 @@ _ROUTE_MAX_SEGMENTS: Final = 5
 
 
 class _Route(NamedTuple):
-    handler: Callable[[Call], Awaitable[ASGIApp]]
+    handler: Callable[[ApiCall], Awaitable[ASGIApp]]
     needs: Literal["token", "push", "read", "send", "post", "cancel", "why", "question", "approvals"]
 
 
@@ -171,7 +171,7 @@ class Api:
             if route is _STATUS and grant.send and is_page:
                 route = _Route(handlers.ask, "question")
         _authorise(grant, route, path.event)
-        return await route.handler(Call(self._service, request, grant, path.job_id, path.event))
+        return await route.handler(ApiCall(self._service, request, grant, path.job_id, path.event))
 
     def _authenticate(self, request: Request, link: str) -> Grant:
         if link:

@@ -18,7 +18,7 @@ from callboard.reads.approvals import approvals_under, masked
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from callboard.api.service import Call
+    from callboard.api.service import ApiCall
     from callboard.core.grants import Grant
     from callboard.core.records import JobRecord
     from callboard.reads.approvals import Approval
@@ -32,13 +32,13 @@ def visible(grant: Grant, found: Iterable[Approval]) -> list[Approval]:
             if grant.covers(one.job_name, one.tenant) and (grant.read or matches(one.name, grant.send))]
 
 
-def of_job(call: Call) -> list[Approval]:
+def of_job(call: ApiCall) -> list[Approval]:
     """Return those of the request's job and its descendants. Raises Refusal."""
     store = call.service.client.store
     return visible(call.grant, approvals_under(store, covered_job(store, call.grant, call.job_id).id))
 
 
-def is_closed(call: Call, job: JobRecord) -> bool:
+def is_closed(call: ApiCall, job: JobRecord) -> bool:
     """Return True if a live job no longer asks the link's question. An answer would count for its next one, unseen."""
     store = call.service.client.store
     return (job.state in LIVE and bool(entries_by_id(store, DATA, [question_id(job.id, call.event)]))
@@ -51,7 +51,7 @@ def as_page(found: Iterable[Approval], after: int | None = None) -> ApprovalPage
                                       masked(one.details), one.asked_at, one.expires_at) for one in found], after)
 
 
-def answer(call: Call, approval: Approval, *, approved: bool, reason: str, user: str = "") -> bool:
+def answer(call: ApiCall, approval: Approval, *, approved: bool, reason: str, user: str = "") -> bool:
     """Answer in the grant's name. `user` is only the caller's claim, so it does not replace that name."""
     queue, by = call.service.client.queue, call.grant.by
     accepted = queue.answer(approval, approved, by=f"{by} for {user}" if user else by, reason=reason)

@@ -37,7 +37,7 @@ from callboard.why import reason_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-    from callboard.api.service import Call
+    from callboard.api.service import ApiCall
     from callboard.core.grants import ApiToken
     from callboard.core.records import JobRecord
 
@@ -61,28 +61,28 @@ def json_response(body: object, status: int = 200) -> Response:
     return Response(to_json(body), status, media_type="application/json")
 
 
-def _job(call: Call) -> JobRecord:
+def _job(call: ApiCall) -> JobRecord:
     return jobs.covered_job(call.service.client.store, call.grant, call.job_id)
 
 
-async def current_state(call: Call) -> CurrentState:
+async def current_state(call: ApiCall) -> CurrentState:
     """Return the job's state. Raises Refusal unless the grant covers the job."""
     return CurrentState((await call.service.run(partial(_job, call))).state.name.lower())
 
 
-async def push(call: Call) -> Response:
+async def push(call: ApiCall) -> Response:
     """Enqueue a job."""
     return await call.service.run(partial(_push, call, await read_body(call.request)))
 
 
-def _push(call: Call, data: bytes) -> Response:
+def _push(call: ApiCall, data: bytes) -> Response:
     try:
         return _decode_and_push(call, data)
     except (Refusal, QueueError) as error:  # in a future, its frames would keep the arguments until a collection
         return refusal_of(error).response()
 
 
-def _decode_and_push(call: Call, data: bytes) -> Response:
+def _decode_and_push(call: ApiCall, data: bytes) -> Response:
     parse_json(data)
     try:
         body = msgspec.json.decode(data, type=Push)
@@ -97,23 +97,23 @@ def _decode_and_push(call: Call, data: bytes) -> Response:
     return json_response(pushed, 201 if pushed.created else 200)
 
 
-async def status(call: Call) -> Response:
+async def status(call: ApiCall) -> Response:
     """Return the job's state, progress and waits."""
     return json_response(await call.service.run(lambda: jobs.status_of(call.service.client.store, _job(call))))
 
 
-def _query(call: Call) -> dict[str, str]:
+def _query(call: ApiCall) -> dict[str, str]:
     return single_values(call.request.query_params.multi_items())
 
 
-def _result_query(call: Call) -> _ResultQuery:
+def _result_query(call: ApiCall) -> _ResultQuery:
     try:
         return msgspec.convert(_query(call), _ResultQuery, strict=False)
     except msgspec.ValidationError as error:
         raise invalid(*field_errors("", error)) from error
 
 
-async def result(call: Call) -> Response:
+async def result(call: ApiCall) -> Response:
     """Return the result of the job or of one step, waiting for it if asked to."""
     query = _result_query(call)
     if query.step is not None and isinstance(call.grant, Link):  # steps hold what a job's end user must not see
@@ -122,7 +122,7 @@ async def result(call: Call) -> Response:
                           lambda: call.service.client.queue.aresult(call.job_id, query.wait, step=query.step))
 
 
-async def published_value(call: Call) -> Response:
+async def published_value(call: ApiCall) -> Response:
     """Return a value that the job has published, waiting for the first if asked to."""
     wait_s = _result_query(call).wait
     if len(call.event) > NAME_MAX or not call.event.isprintable():
@@ -131,7 +131,7 @@ async def published_value(call: Call) -> Response:
                           lambda: call.service.client.queue.aquery(call.job_id, call.event, wait_s))
 
 
-async def _awaited(call: Call, what: str, wait_s: float, read: Callable[[], Coroutine[Any, Any, Any]]) -> Response:
+async def _awaited(call: ApiCall, what: str, wait_s: float, read: Callable[[], Coroutine[Any, Any, Any]]) -> Response:
     await current_state(call)
     try:
         if wait_s:
@@ -154,7 +154,7 @@ async def _awaited(call: Call, what: str, wait_s: float, read: Callable[[], Coro
     return await call.service.run(lambda: json_response(JobResult(value)))
 
 
-def _result_lost(call: Call) -> Refusal:
+def _result_lost(call: ApiCall) -> Refusal:
     until_ms = _job(call).result_until_ms
     if until_ms is None or until_ms <= call.service.client.store.store_now_ms():
         cause = "is not retained: see the job's option result_ttl"
@@ -163,12 +163,12 @@ def _result_lost(call: Call) -> Refusal:
     return Refusal(410, "ResultLost", f"the job completed, but this result {cause}")
 
 
-async def send(call: Call) -> Response:
+async def send(call: ApiCall) -> Response:
     """Send an event to the job."""
     return await call.service.run(partial(_deliver, call, await read_body(call.request)))
 
 
-def _deliver(call: Call, data: bytes) -> Response:
+def _deliver(call: ApiCall, data: bytes) -> Response:
     value = event_value(call.request.headers.get("content-type", ""), data)
     if (response := ping_response(call.request, value)) is None:
         return json_response(Sent(_send(call, value)))
@@ -176,11 +176,11 @@ def _deliver(call: Call, data: bytes) -> Response:
     return response
 
 
-def _send(call: Call, value: Any, reason: str = "") -> bool:
+def _send(call: ApiCall, value: Any, reason: str = "") -> bool:
     job, queue = _job(call), call.service.client.queue
     if len(call.event) > NAME_MAX or not call.event.isprintable():
         raise invalid(FieldError("name", f"an event's name has 1 to {NAME_MAX} printable characters"))
-    if job.line == debounce.WAIT_LIST:
+    if job.list_name == debounce.WAIT_LIST:
         raise Refusal(409, "Conflict", "the job is still being debounced: send the event once it is due")
     try:
         accepted = events.send(queue.store, job.id, call.event, value, None, _reach(call, job),
@@ -196,7 +196,7 @@ def _send(call: Call, value: Any, reason: str = "") -> bool:
     return accepted
 
 
-def _reach(call: Call, job: JobRecord) -> Reach:
+def _reach(call: ApiCall, job: JobRecord) -> Reach:
     """Return who else gets the event: a grant for one job of a workflow must not answer for the others."""
     if not isinstance(call.grant, Link):
         if call.grant.tenant is not None:
@@ -210,14 +210,14 @@ def _ended() -> Refusal:
     return Refusal(410, "JobEnded", "the job has ended, and takes no more answers")
 
 
-async def post(call: Call) -> Response:
+async def post(call: ApiCall) -> Response:
     """Add a message to the job's inbox."""
     return await call.service.run(partial(_post, call, await read_body(call.request)))
 
 
-def _post(call: Call, data: bytes) -> Response:
+def _post(call: ApiCall, data: bytes) -> Response:
     job, queue, headers = _job(call), call.service.client.queue, call.request.headers
-    if job.line == debounce.WAIT_LIST:
+    if job.list_name == debounce.WAIT_LIST:
         raise Refusal(409, "Conflict", "the job is still being debounced: post the message once it is due")
     try:
         reader = queue.post(job.id, event_value(headers.get("content-type", ""), data),
@@ -231,7 +231,7 @@ def _post(call: Call, data: bytes) -> Response:
     return json_response(Posted(reader))
 
 
-async def cancel(call: Call) -> Response:
+async def cancel(call: ApiCall) -> Response:
     """Cancel the job."""
     before = await current_state(call)
     done = await call.service.run(lambda: call.service.client.order(CancelJob(call.job_id), by=call.grant.by))
@@ -240,14 +240,14 @@ async def cancel(call: Call) -> Response:
     return json_response(CurrentState("cancelled") if at_once else await current_state(call), 202)
 
 
-async def why(call: Call) -> Response:
+async def why(call: ApiCall) -> Response:
     """Return the reason for the job's state."""
     job = await call.service.run(partial(_job, call))
     reason = await call.service.run(partial(reason_of, call.service.client, job))
     return json_response(Why(job.state.name.lower(), *reason))
 
 
-async def list_approvals(call: Call) -> Response:
+async def list_approvals(call: ApiCall) -> Response:
     """Return a page of the open approvals that the token covers."""
     try:
         first = msgspec.convert(_query(call), _PageQuery, strict=False).first
@@ -261,17 +261,17 @@ async def list_approvals(call: Call) -> Response:
     return await call.service.run(read)
 
 
-async def job_approvals(call: Call) -> Response:
+async def job_approvals(call: ApiCall) -> Response:
     """Return the open approvals of the job and its descendants."""
     return await call.service.run(lambda: json_response(approvals.as_page(approvals.of_job(call))))
 
 
-async def decide(call: Call) -> Response:
+async def decide(call: ApiCall) -> Response:
     """Answer an open approval, with a reason."""
     return await call.service.run(partial(_decide, call, await read_body(call.request)))
 
 
-def _decide(call: Call, data: bytes) -> Response:
+def _decide(call: ApiCall, data: bytes) -> Response:
     try:
         body = msgspec.convert(parse_json(data), Decision)
     except msgspec.ValidationError as error:
@@ -283,12 +283,12 @@ def _decide(call: Call, data: bytes) -> Response:
                                   for one in chosen)))
 
 
-async def ask(call: Call) -> Response:
+async def ask(call: ApiCall) -> Response:
     """Show a link's question. This writes nothing, since mail scanners fetch links."""
     return await call.service.run(partial(_ask, call))
 
 
-def _ask(call: Call) -> Response:
+def _ask(call: ApiCall) -> Response:
     store, job = call.service.client.store, _job(call)
     flow = flow_of(job.id)
     if store.job_states([flow]).get(flow) not in (None, *LIVE):
@@ -308,11 +308,11 @@ def _ask(call: Call) -> Response:
     return page(f"{call.event}?", f"This is about {job.id}. {rule}", forms=form())
 
 
-def _is_awaited(call: Call, job: JobRecord) -> bool:
+def _is_awaited(call: ApiCall, job: JobRecord) -> bool:
     """Return True if a job waits for the link's event, or is still on its way to its first wait."""
     store = call.service.client.store
-    box = flow_of(job.id) if job.state is JobState.COMPLETED else job.id
-    if waiters := sorted(read_question(store, box, call.event).waiters):
+    mailbox_id = flow_of(job.id) if job.state is JobState.COMPLETED else job.id
+    if waiters := sorted(read_question(store, mailbox_id, call.event).waiters):
         # The deadline of a `wait_first` is a wait of its own.
         now_ms, sleepers = store.store_now_ms(), (sleeper_of(store, one) for one in store.records(waiters[:10]))
         return any(one is None or not one.is_due(now_ms) for one in sleepers)
@@ -320,12 +320,12 @@ def _is_awaited(call: Call, job: JobRecord) -> bool:
             and not children_of(store, job.id, 1))
 
 
-async def answer(call: Call) -> Response:
+async def answer(call: ApiCall) -> Response:
     """Send the answer of a link's form as true or false."""
     return await call.service.run(partial(_answer, call, (await read_body(call.request))[:_FORM_MAX_BYTES]))
 
 
-def _answer(call: Call, data: bytes) -> Response:
+def _answer(call: ApiCall, data: bytes) -> Response:
     fields = parse_qs(data.decode(errors="replace"))
     word, key, reason = ("".join(fields.get(name, ())).replace("\r\n", "\n")
                          for name in ("answer", "approval", "reason"))

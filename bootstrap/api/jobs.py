@@ -51,10 +51,10 @@ def covered_job(store: JobStore, grant: Grant, job_id: str) -> JobRecord:
 
 def tenant_of(job: JobRecord | NewJob) -> str | None:
     """Return the name of a job's tenant, if it has one."""
-    if job.gate is None:
+    if job.key_spec is None:
         with suppress(CodecError):  # an unreadable job belongs to no tenant
             return cast("str | None", getattr(read_body(job.body).options.get("tenant"), "name", None))
-    return tenant_and_keys(job.gate)[0]
+    return tenant_and_keys(job.key_spec)[0]
 
 
 def status_of(store: JobStore, job: JobRecord) -> JobStatus:

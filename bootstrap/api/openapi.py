@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from callboard.api.offers import Offer
-    from callboard.api.service import Call
+    from callboard.api.service import ApiCall
     from callboard.core.grants import ApiToken
 
 Json = dict[str, Any]
@@ -53,7 +53,7 @@ _EVENTS: Final = ("Server-sent events with JSON data. Unnamed events are pieces,
                   "`rollback` `{step}`, `waiting` (a Wait), `reset`, `problem` (a Problem) and `end` `{state}`.")
 
 
-async def serve(call: Call) -> Response:
+async def serve(call: ApiCall) -> Response:
     """Return the document with the jobs that the token may push."""
     server = base_url() or call.request.scope.get("root_path") or "/"
     token = cast("ApiToken", call.grant)

@@ -156,7 +156,7 @@ class Service:
             raise Refusal(401, "Revoked", "this token was revoked: ask for a new one")
 
 
-class Call(NamedTuple):
+class ApiCall(NamedTuple):
     """An authorised request, with the job id and the event name of its path."""
 
     service: Service

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from callboard.api.bodies import Wait
     from callboard.api.problems import Refusal
-    from callboard.api.service import Call
+    from callboard.api.service import ApiCall
 
 EVENT_STREAM: Final = "text/event-stream"
 KEEPALIVE_S: Final = 15.0
@@ -41,7 +41,7 @@ def retry_later(refusal: Refusal) -> Response:
     return Response(_RETRY + _event("problem", refusal.problem), media_type=EVENT_STREAM)
 
 
-async def stream(call: Call) -> ASGIApp:
+async def stream(call: ApiCall) -> ASGIApp:
     """Follow the job's stream."""
     await current_state(call)
     header = call.request.headers.get("last-event-id")
@@ -57,7 +57,7 @@ async def stream(call: Call) -> ASGIApp:
 class _EventStream:
     """The response. It raises Refusal only before its first byte."""
 
-    def __init__(self, call: Call, after: str) -> None:
+    def __init__(self, call: ApiCall, after: str) -> None:
         self._call, self._after = call, after
         self._pieces = call.service.client.queue.astream(call.job_id, None if after == _START else after)
         self._sent_s = time.monotonic()

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from callboard.backends.durable.job_steps import steps_of_run
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.celery.values import original, plain
 from callboard.core.error_record import read_error
-from callboard.core.execution.run_entries import read_memory
+from callboard.core.execution.run_entries import load_history
 from callboard.core.lifecycle import Event
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ def was_requeued(store: JobStore, record: JobRecord) -> bool:
     """Return True if the task's last attempt was rejected and requeued, which does not count as a retry."""
     from callboard.reads.step_results import stored_result  # noqa: PLC0415 - keeps a producer's import fast
 
-    steps, name = read_memory(store, record.id), _step(record.attempts + 1)
+    steps, name = load_history(store, record.id), _step(record.attempts + 1)
     return name in steps and "requeued" in stored_result(store, steps, name)
 
 

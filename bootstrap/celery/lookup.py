@@ -61,7 +61,7 @@ def _of_replacement(queue: Queue, job_id: str, *, tracks_start: bool) -> Meta:
     """Return the replacement's state while it runs, else PENDING."""
     awaited = awaited_by(queue.store, [job_id]).get(job_id)
     if awaited is not None and awaited.what is WaitKind.JOB:
-        found = state_of_task(queue, awaited.box, tracks_start=tracks_start)
+        found = state_of_task(queue, awaited.mailbox_id, tracks_start=tracks_start)
         if found.state not in states.READY_STATES:
             return found
     return Meta(states.PENDING)

@@ -41,7 +41,7 @@ _OF_NODES: Final = ("time_limit", "soft_time_limit", "ignore_result")
 _SOON_S: Final = 0.001
 
 
-class Call(NamedTuple):
+class TaskCall(NamedTuple):
     """A call of a task as a job.
 
     Attributes:
@@ -67,7 +67,7 @@ def publish(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Map
 
 
 def prepared(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Mapping[str, Any], *,
-             takes: Any = None) -> Call:
+             takes: Any = None) -> TaskCall:
     """Prepare a task call for pushing.
 
     Args:
@@ -108,8 +108,8 @@ def prepared(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Ma
     if rate is not None:
         order_at_push(rate)
     pushed = {"id": job_id, "queue": queue, "limit": rate and rate.name, **times.pushed, **_of_callboard(conf, options)}
-    return Call(bound(name, args, kwargs, more), {key: value for key, value in pushed.items() if value is not None},
-                lambda: signals.after_task_publish.send(name, **signal_args))
+    return TaskCall(bound(name, args, kwargs, more), {key: value for key, value in pushed.items() if value is not None},
+                    lambda: signals.after_task_publish.send(name, **signal_args))
 
 
 def _more(options: Mapping[str, Any], others: Mapping[str, Any]) -> dict[str, Any]:

@@ -9,7 +9,7 @@ import weakref
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.executors.runs.django_db import configured_database
 from callboard.connections import default_queue
 from callboard.core.checks import DELAY_MAX_S

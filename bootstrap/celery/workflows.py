@@ -18,7 +18,7 @@ from callboard.celery.context import Context
 from callboard.celery.current import running_request
 from callboard.celery.exceptions import ChordError, InvalidTaskError, NotKept
 from callboard.celery.lookup import first_failed, plan_in
-from callboard.celery.publish import Call, family, prepared, push_with_retries
+from callboard.celery.publish import TaskCall, family, prepared, push_with_retries
 from callboard.celery.remote import job_id_of, meta_of
 from callboard.celery.result import AsyncResult, GroupResult
 from callboard.celery.result_meta import TASK, save
@@ -114,7 +114,7 @@ class Flow:
         self.workflow = Workflow(name)
         self.queue: str | None = None
         self.options: dict[str, Any] = {}
-        self._calls: list[Call] = []
+        self._calls: list[TaskCall] = []
         self._jobs: dict[str, str] = {}  # job ids, by the task ids that signatures came with
         self._names: list[str] = []
         self._app = app
@@ -214,7 +214,7 @@ class Flow:
         return _Part(name, GroupResult(None, results, parent=parent) if many else results[0],
                      {"parent_id": results[-1].id, "root_id": root_id} if results else follows, errbacks)
 
-    def _call(self, task: Any, before: _Part | None, given: Given, options: Mapping[str, Any], job_id: str) -> Call:
+    def _call(self, task: Any, before: _Part | None, given: Given, options: Mapping[str, Any], job_id: str) -> TaskCall:
         """Build one task's job, with its options merged into its definition."""
         args, kwargs, merged = task.merged(*given, options)
         known = self._app.tasks.get(task.task)

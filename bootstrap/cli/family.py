@@ -35,7 +35,7 @@ def print_family(store: JobStore, job: JobRecord) -> None:
     for one in asleep.waits if asleep else ():
         if one.what is WaitKind.EVENT:
             until = "" if one.until_ms is None else f" until {instant(one.until_ms)}"
-            echo(printable(f"{'awaits':<10}{one.name}{until}: {send_command(one.box, one.name)}"))
+            echo(printable(f"{'awaits':<10}{one.name}{until}: {send_command(one.mailbox_id, one.name)}"))
     if (inbox := read_inbox(store, job)).count:
         echo(printable(f"{'inbox':<10}{': '.join(filter(None, (inbox.summary, inbox.unreadable)))}"))
         for message in inbox.messages:
@@ -51,7 +51,7 @@ def print_family(store: JobStore, job: JobRecord) -> None:
 def to_dict(store: JobStore, job: JobRecord) -> dict[str, Any]:
     """Return a job's parent and all its waits and children as plain data for JSON."""
     asleep = sleeper_of(store, job)
-    waits = [{"what": one.what.name.lower(), "name": one.name, "id": one.box, "since_ms": one.since_ms,
+    waits = [{"what": one.what.name.lower(), "name": one.name, "id": one.mailbox_id, "since_ms": one.since_ms,
               "until_ms": one.until_ms} for one in (asleep.waits if asleep else ())]
     inbox = read_inbox(store, job, 100)
     return {"parent": parent_id(store, job.id), "children": [asdict(one) for one in read_children(store, job.id)[0]],

@@ -88,7 +88,7 @@ def _replay_one(config: Config, app: tuple[str, ...], job_id: str, *, debug: boo
         echo_json({"id": row.id, "name": row.name, "completed": error is None and not waits, "result": result,
                    "error_kind": described and described.kind, "error": described and described.message,
                    "pushed": [_pushed(job) for job in left.pushed], "steps": left.steps, "waits": waits or None,
-                   "sent": [{"id": box, "name": name} for box, name in left.sent]})
+                   "sent": [{"id": mailbox_id, "name": name} for mailbox_id, name in left.sent]})
     elif result is not None:
         click.echo(repr(result))
     if error is not None:
@@ -107,7 +107,7 @@ def _row(store: JobStore, job_id: str) -> JobRecord:
     row = debounce.find_job(store, job_id)
     if row is None:
         raise unknown(job_id)
-    if row.line == debounce.WAIT_LIST:
+    if row.list_name == debounce.WAIT_LIST:
         raise NotFound(f"job {job_id} is still being debounced, so its arguments may change: replay it once it is due, "
                        f"which `callboard why {job_id}` shows", job_id)
     if row.name == FLOW_NAME:
@@ -138,7 +138,7 @@ def _warn_if_active(row: JobRecord) -> None:
 def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException | None, str]:
     """Run the job. Return its result, its exception, and a description of what it would wait for."""
     from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in replay
-    from callboard.backends.durable.step_memory import store_of_jobs  # noqa: PLC0415 - as in replay
+    from callboard.backends.durable.step_history import store_of_jobs  # noqa: PLC0415 - as in replay
     from callboard.backends.executors.runs.job_runner import Runs  # noqa: PLC0415 - as in replay
     from callboard.core.execution.error_groups import parts_of  # noqa: PLC0415 - as in replay
     from callboard.core.execution.large_results import whole  # noqa: PLC0415 - as in replay

@@ -37,7 +37,7 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
     breakpoint() works. What it pushes goes to the store.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     from callboard import testing  # noqa: PLC0415 - only where it is used
-    from callboard.backends.durable.step_memory import jobs_come_from  # noqa: PLC0415 - as above
+    from callboard.backends.durable.step_history import jobs_come_from  # noqa: PLC0415 - as above
     from callboard.core.registry import registry  # noqa: PLC0415 - as above
     from callboard.fakes.current_queue import real_pushes  # noqa: PLC0415 - as above
     from callboard.pushes.job_template import job_of_spec  # noqa: PLC0415 - as above

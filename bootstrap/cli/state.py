@@ -98,7 +98,7 @@ def forget(key: str, *, yes: bool, as_json: bool, **flags: Any) -> None:
     store = client_of(Config(flags)).store
     if not yes and sys.stdin.isatty():
         click.confirm(f"Delete the state and the waiting messages of {printable(key)}?", abort=True, err=True)
-    if not any((inbox.clear(store, inbox.box_of_key(key)), states.forget(store, key))):
+    if not any((inbox.clear(store, inbox.inbox_id_of_key(key)), states.forget(store, key))):
         raise _no_state(key)
     try:
         record(store, Changed("ForgetState", key, printable(this_user()), {"key": key}, number=1))

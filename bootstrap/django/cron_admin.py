@@ -33,7 +33,7 @@ from callboard.core.scheduling.cron import LINE_MAX, check_steps, next_after, pa
 from callboard.core.scheduling.cron_description import in_words
 from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S
 from callboard.django.admin_pages import StoreAdmin, masks, need
-from callboard.django.cron_calls import Call, call_of, callable_names, job_for
+from callboard.django.cron_calls import CronCall, call_of, callable_names, job_for
 from callboard.django.models import CronEntry
 from callboard.pushes.cron_entries import push_due
 from callboard.pushes.job_template import new_job_id
@@ -110,7 +110,7 @@ class EntryForm(forms.Form):
     enabled = forms.BooleanField(label=capfirst(gettext_lazy("active")), required=False, initial=True)
 
     def __init__(self, data: Any, jobs: Sequence[str], taken: Collection[str] = (),
-                 initial: dict[str, Any] | None = None, unmasked: Call | None = None) -> None:
+                 initial: dict[str, Any] | None = None, unmasked: CronCall | None = None) -> None:
         """Create the form for a new entry or, with `initial`, for an existing one whose name is fixed.
 
         Args:
@@ -158,12 +158,12 @@ class EntryForm(forms.Form):
         fields = self.cleaned_data
         with _translated_errors():
             check_steps(parse(fields["cron"], fields["timezone"]))
-            job = self._job_for(Call(fields["job"], fields["args"], fields["kwargs"], fields["queue"]))
+            job = self._job_for(CronCall(fields["job"], fields["args"], fields["kwargs"], fields["queue"]))
         self.row = ScheduleRow(
             fields["name"], fields["cron"], fields["timezone"], fields["missed"], DEFAULT_WINDOW_S[fields["missed"]],
             replace(job, id=fields["name"]), 0, program=PROGRAM, paused=not fields["enabled"])
 
-    def _job_for(self, call: Call) -> NewJob:
+    def _job_for(self, call: CronCall) -> NewJob:
         """Return the entry's job, with the stored secrets where the form still has MASK."""
         stored = self._unmasked
         if stored is None:
@@ -211,7 +211,7 @@ def is_staffs(row: ScheduleRow) -> bool:
     return row.program == PROGRAM and row.name.startswith(PREFIX)
 
 
-def initial_of(row: ScheduleRow, call: Call) -> dict[str, Any]:
+def initial_of(row: ScheduleRow, call: CronCall) -> dict[str, Any]:
     """Return the form's initial values for an entry."""
     return {"name": row.name.removeprefix(PREFIX), "cron": row.cron, "timezone": row.timezone, "missed": row.missed,
             "enabled": not row.paused, **call._asdict()}
@@ -227,18 +227,18 @@ class Shown(NamedTuple):
     """
 
     row: ScheduleRow
-    call: Call
+    call: CronCall
     own: bool
     words: str
     last: datetime | None
     coming: datetime | None
     trouble: str
-    unmasked: Call | None
+    unmasked: CronCall | None
 
 
 def _shown(row: ScheduleRow, jobs: Collection[str], now_ms: int) -> Shown:
     """Prepare a row for display, even if another version wrote it or it is encrypted with an unknown key."""
-    call, words, next_ms, trouble = Call(row.job.name, [], {}, row.job.queue), "", None, row.unreadable
+    call, words, next_ms, trouble = CronCall(row.job.name, [], {}, row.job.queue), "", None, row.unreadable
     if not trouble:
         try:
             next_ms = None if row.paused else next_after(parse(row.cron, row.timezone), max(row.last_tick_ms, now_ms))
@@ -251,7 +251,7 @@ def _shown(row: ScheduleRow, jobs: Collection[str], now_ms: int) -> Shown:
     return Shown(row, call, is_staffs(row), words, _at(row.fired_ms), _at(next_ms), trouble, unmasked)
 
 
-def _misfit(row: ScheduleRow, call: Call, jobs: Collection[str], *, secret: bool) -> str:
+def _misfit(row: ScheduleRow, call: CronCall, jobs: Collection[str], *, secret: bool) -> str:
     """Describe how an entry no longer matches its job's code after a deploy, or return ""."""
     if call.job not in jobs:
         return str(gettext("The project has no job %s any more.")) % call.job

@@ -32,7 +32,7 @@ _CELERY_JOB: Final = "admin:celery"
 """See celeryentries.py, which defines it by being imported."""
 
 
-class Call(NamedTuple):
+class CronCall(NamedTuple):
     """The call that an entry makes at each tick.
 
     Attributes:
@@ -59,7 +59,7 @@ def callable_names() -> list[str]:
     return [name for name in registry.names() if not registry.get(name).origin[0].startswith("callboard.")]
 
 
-def job_for(call: Call) -> NewJob:
+def job_for(call: CronCall) -> NewJob:
     """Build the job that an entry stores for a call.
 
     Raises:
@@ -81,21 +81,21 @@ def job_for(call: Call) -> NewJob:
     return _job(call.job, call.kwargs, {"queue": call.queue} if call.queue else {})
 
 
-def call_of(job: NewJob) -> Call:
+def call_of(job: NewJob) -> CronCall:
     """Recover the call from any entry's job: the inverse of `job_for`. Raises CodecError."""
     if job.name == FLOW_NAME:
-        return Call(job_name(job), [], {}, job.queue)
+        return CronCall(job_name(job), [], {}, job.queue)
     found = read_body(job.body).arguments
     args, kwargs = found.get("args"), found.get("kwargs")
     if isinstance(args, list) and isinstance(kwargs, dict):
         if job.name == _CELERY_JOB:
-            return Call(str(found.get("task")), args, kwargs, str(found.get("queue", "")))
+            return CronCall(str(found.get("task")), args, kwargs, str(found.get("queue", "")))
         if _django_task(job.name) is not None:
-            return Call(job.name, args, kwargs, job.queue)
-    return Call(job.name, [], found, job.queue)
+            return CronCall(job.name, args, kwargs, job.queue)
+    return CronCall(job.name, [], found, job.queue)
 
 
-def _of_celery(app: Any, call: Call) -> NewJob:
+def _of_celery(app: Any, call: CronCall) -> NewJob:
     """Build the job that calls a Celery task. It goes to the task's queue, whose nodes know the task."""
     from callboard.celery.routes import queue_of, routed  # noqa: PLC0415 - for projects that use it
 
@@ -111,7 +111,7 @@ def _job(name: str, arguments: Mapping[str, Any], options: Mapping[str, Any]) ->
     return job_of_spec(registry.spec(name), arguments, options, definition=registry.get(name))
 
 
-def _check_fits(call: Call, function: Callable[..., Any], *before: object) -> None:
+def _check_fits(call: CronCall, function: Callable[..., Any], *before: object) -> None:
     try:
         inspect.signature(function).bind(*before, *call.args, **call.kwargs)
     except TypeError as error:

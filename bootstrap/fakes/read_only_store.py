@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 from callboard.core.durable.events import answer_in
 from callboard.core.durable.history import History
-from callboard.core.durable.memory import is_result
+from callboard.core.durable.history_format import is_result
 from callboard.core.durable.state_owners import SUFFIX
 from callboard.core.durable.steps import steps_of
 from callboard.core.errors import NotFound, QueueError
@@ -66,8 +66,8 @@ def _is_post(change: Change) -> bool:
 
 def events_in(change: Change) -> list[tuple[str, Answer]]:
     """Return the events that a change writes, each with its recipient's id."""
-    return [(one.line, answer_in(KvEntry(one.id, ABSENT, one.line, one.place, one.data))) for one in change.writes
-            if isinstance(one, Put) and one.kind == EVENT and isinstance(one.data, bytes)]
+    return [(one.list_name, answer_in(KvEntry(one.id, ABSENT, one.list_name, one.position, one.data)))
+            for one in change.writes if isinstance(one, Put) and one.kind == EVENT and isinstance(one.data, bytes)]
 
 
 class KvOverlay:
@@ -91,8 +91,8 @@ class KvOverlay:
             if isinstance(write, Drop):
                 self._held[write.kind, write.id] = None
             elif isinstance(write, Put) and isinstance(write.data, bytes):
-                position = write.place + now_ms * write.from_now
-                self._held[write.kind, write.id] = KvEntry(write.id, ABSENT + 1, write.line, position, write.data)
+                position = write.position + now_ms * write.from_now
+                self._held[write.kind, write.id] = KvEntry(write.id, ABSENT + 1, write.list_name, position, write.data)
 
     def over(self, asks: Sequence[Ask], found: Found) -> Found:
         """Merge the overlay into the result of a store read."""
@@ -109,8 +109,8 @@ class KvOverlay:
         if isinstance(ask, Scan):
             return (*entries, *(entry for entry in held if ask.cursor is None and entry.id.startswith(ask.prefix)))
         last = now_ms if ask.last is None else ask.last
-        entries += [entry for entry in held if entry.line == ask.line and ask.first <= entry.place <= last]
-        return tuple(sorted(entries, key=lambda entry: (entry.place, entry.id))[: ask.limit])
+        entries += [entry for entry in held if entry.list_name == ask.list_name and ask.first <= entry.position <= last]
+        return tuple(sorted(entries, key=lambda entry: (entry.position, entry.id))[: ask.limit])
 
 
 class FileOverlay:
@@ -247,7 +247,7 @@ class _ReadOnlyStore:
         for page in (entry for ask, entries in zip(asks, found.entries, strict=True) if ask.kind == STEP
                      for entry in entries):
             self._report_stored(page)
-            self._entries.hold(Change([Drop(DATA, undone_id(page.line))]), 0)  # a compensated job can be replayed
+            self._entries.hold(Change([Drop(DATA, undone_id(page.list_name))]), 0)  # a compensated job can be replayed
         return self._entries.over(asks, found._replace(now_ms=self._left.now_ms or found.now_ms))
 
     def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
@@ -274,22 +274,22 @@ class _ReadOnlyStore:
             self.push(change.jobs)
         for write in change.writes:
             if isinstance(write, Put) and write.kind == STEP and isinstance(write.data, bytes):
-                self._report_done(write.line, write.data)
+                self._report_done(write.list_name, write.data)
             elif not isinstance(write, Sweep) and write.kind == STATE and not write.id.endswith(SUFFIX):
                 self._left.tell(f"not saved: the state of {write.id!r}")
         for move in change.moves:
             self._left.tell(f"not {'cancelled' if move.event is Event.CANCEL else 'retried'}: {move.job_id}")
-        for box, answer in events_in(change):
+        for mailbox_id, answer in events_in(change):
             if answer.result is None:
-                self._left.tell(f"not written: that the event {answer.name!r} of {box} has not come in time")
+                self._left.tell(f"not written: that the event {answer.name!r} of {mailbox_id} has not come in time")
             elif change.run is None:  # else the job takes an event
-                self._left.sent.append((box, answer.name))
-                self._left.tell(f"not sent: the event {answer.name!r} to {box}")
+                self._left.sent.append((mailbox_id, answer.name))
+                self._left.tell(f"not sent: the event {answer.name!r} to {mailbox_id}")
 
     # Steps
 
     def _report_stored(self, page: KvEntry) -> None:
-        for name in self._unseen(page.line, page.data):
+        for name in self._unseen(page.list_name, page.data):
             if added := History({name: b""}).added.names():
                 self._left.tell(f"not added: step {added[0]!r}, which an earlier attempt added to the workflow")
             elif is_result(name):
@@ -326,8 +326,8 @@ class _Joining(_ReadOnlyStore):
         del connection
         return self.push(jobs)
 
-    def claim_within(self, puts: Sequence[Put], connection: object, *, rings: str) -> bool:
-        del connection, rings
+    def claim_within(self, puts: Sequence[Put], connection: object, *, topic: str) -> bool:
+        del connection, topic
         return self.apply_changes([Change(puts, [Expect(puts[0].kind, puts[0].id, ABSENT)])]).done[0]
 
     def state_within(self, job_id: str, connection: object) -> JobState | None:

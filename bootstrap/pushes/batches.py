@@ -93,7 +93,7 @@ class _Checked(NamedTuple):
     """The number of jobs in each of its rows."""
 
     @property
-    def is_one_pack(self) -> bool:
+    def is_one_batch(self) -> bool:
         """True if the batch is a single row, so that it may share a write with its neighbours."""
         return len(self.counts) == 1 < len(self.bodies)
 
@@ -232,7 +232,7 @@ class Batches:
         batches = [self._ahead.popleft()]
         # Leave one for a store that reads ahead: the generator may only run while the store is idle.
         while (len(batches) < self._joined_max and len(self._ahead) > int(self._more)
-               and batches[0].is_one_pack and self._ahead[0].is_one_pack):
+               and batches[0].is_one_batch and self._ahead[0].is_one_batch):
             batches.append(self._ahead.popleft())
         self._unwritten.append(batches)
         ids, templates, bodies, counts = batches[0]

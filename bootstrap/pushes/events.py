@@ -10,7 +10,7 @@ from callboard.core.durable.children import ask_links
 from callboard.core.durable.events import NO_REPLY, Reach, Reply
 from callboard.core.durable.history import History
 from callboard.core.errors import CodecError, Conflict, NotFound, UsageError
-from callboard.core.execution.run_entries import page_id, read_memory
+from callboard.core.execution.run_entries import load_history, page_id
 from callboard.core.kv.kinds import AWAITS, STEP
 from callboard.core.kv.values import ByIds
 from callboard.core.leader.retry_now import due_now
@@ -35,7 +35,7 @@ def send(store: JobStore, job_id: str, name: str, value: object, connection: obj
     if connection is None and not is_member(job_id) and _woke(store, job_id, name, value, reply):
         return True
     job = _one_of(store, flow_of(job_id))
-    if job is not None and job.line == debounce.WAIT_LIST:  # leaders drop the events of a job that has no row
+    if job is not None and job.list_name == debounce.WAIT_LIST:  # leaders drop the events of a job that has no row
         left_ms = job.due_ms - store.store_now_ms()
         due = f"in {span(left_ms)}" if left_ms > 0 else "now, and waits for a leader to enqueue it"
         raise NotFound(f"the event {name!r} was not sent: job {job.id} is still being debounced, and takes events once "
@@ -68,7 +68,7 @@ def reach_of_link(store: JobStore, job: JobRecord, name: str) -> Reach:
 def may_have_asked(store: JobStore, job_id: str, name: str) -> bool:
     """Return True if a job has begun a `receive` of this event, or any `wait_first`."""
     try:
-        history = History(read_memory(store, job_id))
+        history = History(load_history(store, job_id))
     except CodecError:  # without the payload key; a send reports that
         return True
     return name in history.waits("event").names() or bool(history.waits("first").names())
@@ -92,22 +92,22 @@ def _woke(store: JobStore, job_id: str, name: str, value: object, reply: Reply) 
         return False
     if store.apply_changes([change], durable=True).done[0]:
         return True
-    if (job := store.job(job_id)) is None or job.line != ADMIT_LATER:
+    if (job := store.job(job_id)) is None or job.list_name != ADMIT_LATER:
         return False
     due = due_now(job, found.now_ms)
     return store.apply_changes([change._replace(moves=due.moves, feed_items=due.feed_items)], durable=True).done[0]
 
 
-def _one_of(store: JobStore, box: str) -> JobRecord | None:
+def _one_of(store: JobStore, mailbox_id: str) -> JobRecord | None:
     """Return the job or, for a workflow, one of its unfinished jobs: the root job is never encrypted."""
     try:
-        job = debounce.find_job(store, box)
+        job = debounce.find_job(store, mailbox_id)
     except NotFound:  # raised in a replay for jobs that it pushed itself
         return None
-    row = store.flow(box) if job is not None and job.name == FLOW_NAME else None
+    row = store.flow(mailbox_id) if job is not None and job.name == FLOW_NAME else None
     if row is None:
         return job
-    ids = (step.job_id(box, position) for step in plan_of(row).steps
+    ids = (step.job_id(mailbox_id, position) for step in plan_of(row).steps
            for position in step.positions(At.OPEN, At.AGAIN, At.WAITS))
     first = next(ids, None)
     return None if first is None else store.job(first)

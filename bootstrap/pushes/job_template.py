@@ -16,7 +16,7 @@ from callboard.core.definitions.named_arguments import named_arguments
 from callboard.core.definitions.options import CARRIED, STORED, check_options, parse_options, patterns_in
 from callboard.core.definitions.signature_compat import AS
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.key_spec import KeySpec, costs_of, merge_costs, pack_about
+from callboard.core.limits.key_spec import KeySpec, costs_of, merge_costs, pack_key_spec
 from callboard.core.records import NewJob, UniqueUntil
 from callboard.core.storage.batches import SHARES_MAX_BYTES, batchable
 from callboard.core.storage.ids import COUNTS, FLOW_NAME, MEMBER
@@ -189,7 +189,7 @@ class JobTemplate:
             bool(options.at_most_once),
             options.expires_s,
             stored_ttl_s(options.result_ttl_s),
-            None if options.limit is None and options.tenant is None and options.serial is None else pack_about(
+            None if options.limit is None and options.tenant is None and options.serial is None else pack_key_spec(
                 KeySpec(self._queue, options.limit or (), options.tenant, options.priority or 0, _may_wait(options),
                         options.serial or "", "", merge_costs(options.costs) if options.costs else ())),
             False,

@@ -90,4 +90,5 @@ def _drops(store: JobStore, flow_id: str, job_ids: Sequence[str]) -> Iterator[Dr
         yield from (Drop(AWAITS, job_id), *approvals.drops(job_id), *drop_values(job_id, names))
         history = History(dict.fromkeys(names, b""))
         events = {*history.waits("event").names(), *history.asked.names()}
-        yield from (Drop(EVENT, event_id(box, name)) for name in sorted(events) for box in (flow_id, job_id))
+        yield from (Drop(EVENT, event_id(mailbox_id, name)) for name in sorted(events)
+                    for mailbox_id in (flow_id, job_id))

@@ -135,7 +135,7 @@ def _all_pages(store: JobStore, tenant: str | None) -> Iterator[Approval]:
 
 def approvals_of(store: JobStore, *job_ids: str) -> list[Approval]:
     """Return these jobs' own approvals."""
-    return _approvals(store, sorted(entries_by_id(store, APPROVAL, job_ids).values(), key=lambda entry: entry.place))
+    return _approvals(store, sorted(entries_by_id(store, APPROVAL, job_ids).values(), key=lambda entry: entry.position))
 
 
 def approvals_under(store: JobStore, job_id: str) -> list[Approval]:
@@ -165,6 +165,6 @@ def _approvals(store: JobStore, entries: Sequence[KvEntry]) -> list[Approval]:
                 prompt, unreadable = prompt_in(entry), ""
             except CodecError as error:
                 prompt, unreadable = Prompt("", {}), error.message
-            found.append(Approval(job_id, name, *prompt, job.name, job.queue, tenant_and_keys(job.gate)[0],
+            found.append(Approval(job_id, name, *prompt, job.name, job.queue, tenant_and_keys(job.key_spec)[0],
                                   instant(since_ms), None if until_ms is None else instant(until_ms), unreadable))
     return found

@@ -75,7 +75,7 @@ def read_entity(store: JobStore, key: str) -> StoredEntity:
     turn, waiters, ended = ([records[job_id] for job_id in some if job_id in records] for some in ids)
     for end in (JobState.COMPLETED, JobState.FAILED, JobState.CANCELLED):
         ended += [job for job in store.in_order(end, None, SCAN_MAX).jobs
-                  if job.id != saver and serial_key(job.gate) == key]
+                  if job.id != saver and serial_key(job.key_spec) == key]
     recent = sorted((job for job in ended if job.state not in LIVE), key=lambda job: (job.finished_ms or 0, job.ref))
     return StoredEntity(state, turn, waiters, len(waiting) > WAITING_MAX, recent[::-1][:RECENT_MAX], unreadable)
 

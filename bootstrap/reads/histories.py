@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.durable.approvals import entries_by_id, prompt_in, question_id
 from callboard.core.durable.events import answer_in
 from callboard.core.durable.history import History as StoredHistory
+from callboard.core.durable.history_format import steps_and_waits
 from callboard.core.durable.job_warnings import warnings_in
-from callboard.core.durable.memory import steps_and_waits
 from callboard.core.errors import CodecError
-from callboard.core.execution.run_entries import read_memory
+from callboard.core.execution.run_entries import load_history
 from callboard.core.kv.kinds import DATA, EVENT
 from callboard.core.kv.values import InList
 from callboard.core.monitoring.history import Entry, History, history_of
@@ -18,7 +18,7 @@ from callboard.core.storage.ids import flow_of
 
 if TYPE_CHECKING:
     from callboard.core.durable.events import Answer
-    from callboard.core.durable.memory import StepRecord
+    from callboard.core.durable.history_format import StepRecord
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
 
@@ -28,7 +28,7 @@ EVENTS_MAX: Final = 500
 
 def read_steps(store: JobStore, job_id: str) -> list[StepRecord]:
     """Return a job's steps and waits. Raises CodecError."""
-    return steps_and_waits(read_memory(store, job_id))
+    return steps_and_waits(load_history(store, job_id))
 
 
 def read_history(store: JobStore, job: JobRecord) -> History:
@@ -38,17 +38,17 @@ def read_history(store: JobStore, job: JobRecord) -> History:
     stored: dict[str, bytes] = {}
     unreadable: CodecError | None = None
     try:
-        did = steps_and_waits(stored := read_memory(store, job.id))
+        did = steps_and_waits(stored := load_history(store, job.id))
     except CodecError as error:
         unreadable = error
         left_out.append(f"its steps, sleeps and runs can't be read: {error.message}")
-    asks = [InList(EVENT, box, EVENTS_MAX + 1) for box in dict.fromkeys((job.id, flow_of(job.id)))]
+    asks = [InList(EVENT, mailbox_id, EVENTS_MAX + 1) for mailbox_id in dict.fromkeys((job.id, flow_of(job.id)))]
     entries = [entry for entries in store.read_entries(asks).entries for entry in entries]
     answers: dict[str, Answer] = {}
     for entry in entries[:EVENTS_MAX]:
         try:
             answer = answer_in(entry)
-            if entry.line == job.id or not (answer.of_child or answer.reserved) or answer.addressee == job.id:
+            if entry.list_name == job.id or not (answer.of_child or answer.reserved) or answer.addressee == job.id:
                 answers.setdefault(answer.name, answer)
         except CodecError as error:
             left_out.append(f"an event can't be read: {error.message}")
@@ -64,8 +64,8 @@ def read_history(store: JobStore, job: JobRecord) -> History:
 
 
 def _with_questions(store: JobStore, job_id: str, entries: tuple[Entry, ...],
-                    memory: dict[str, bytes]) -> tuple[Entry, ...]:
-    asked = set(StoredHistory(memory).asked.names())
+                    stored: dict[str, bytes]) -> tuple[Entry, ...]:
+    asked = set(StoredHistory(stored).asked.names())
     names = {question_id(job_id, one.name): one.name for one in entries if one.name in asked}
     prompts = {names[key]: prompt_in(one) for key, one in entries_by_id(store, DATA, list(names)[:EVENTS_MAX]).items()}
     return tuple(one._replace(prompt=prompts.get(one.name)) if one.what == "event" else one for one in entries)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from callboard.core.durable.inbox import Inbox, ask_messages, box_of
+from callboard.core.durable.inbox import Inbox, ask_messages, inbox_id_of
 from callboard.core.errors import CodecError, ResultLost
 from callboard.core.execution.result import decode_result
 from callboard.core.kv.kinds import AWAITS, INBOX
@@ -39,13 +39,13 @@ class InboxView:
 
 def read_inbox(store: KvStore, job: JobRecord, limit: int = 20) -> InboxView:
     """Read a job's inbox. A reader that has a successor has none."""
-    box = box_of(job.id, serial_key(job.gate))
-    asks = ask_messages(box, limit + 1), InList(INBOX, box), ByIds(AWAITS, [job.id])
+    inbox_id = inbox_id_of(job.id, serial_key(job.key_spec))
+    asks = ask_messages(inbox_id, limit + 1), InList(INBOX, inbox_id), ByIds(AWAITS, [job.id])
     messages, entries, awaits = store.read_entries(asks).entries
-    inbox, is_live = Inbox(box, entries), job.state in LIVE
+    inbox, is_live = Inbox(inbox_id, entries), job.state in LIVE
     if not messages or inbox.head is None or not (is_live or inbox.head.reader == job.id):
         return InboxView()
-    count = len(messages) if len(messages) <= limit else max(len(messages), inbox.posted - messages[0].place + 1)
+    count = len(messages) if len(messages) <= limit else max(len(messages), inbox.posted - messages[0].position + 1)
     where = "in its inbox" if is_live else "waiting for the next reader" if inbox.is_of_key else "left over"
     summary = f"{count:,} {'message is' if count == 1 else 'messages are'} {where}"
     if is_live and inbox.waiter is not None and (missing := inbox.waiter.wake_at - inbox.posted) > 0 and any(

@@ -16,7 +16,7 @@ from callboard.core.error_record import read_error
 from callboard.core.errors import CodecError, NotFound, Unsealed
 from callboard.core.execution.result import decode_result, is_lost, reference_in
 from callboard.core.kv.values import NUMBER_MAX
-from callboard.core.limits.wait_lists import about_of, serial_key, tenant_and_keys
+from callboard.core.limits.wait_lists import serial_key, spec_of, tenant_and_keys
 from callboard.core.monitoring.job_filter import STATES as STATES  # noqa: PLC0414 - for the lists of jobs
 from callboard.core.records import JobState
 from callboard.core.scheduling.replacements import with_causes
@@ -270,12 +270,12 @@ def shown_body(record: JobRecord) -> tuple[dict[str, Any], dict[str, str]]:
 
 def shown_options(record: JobRecord) -> dict[str, Any]:
     """Return the options that travel with a job, for display. Headers are shown with the arguments instead."""
-    tenant, keys = tenant_and_keys(record.gate)  # these are readable without the payload key
+    tenant, keys = tenant_and_keys(record.key_spec)  # these are readable without the payload key
     values: dict[str, Any] = {**_body(record).options, "tenant": tenant, "limit": keys,
-                              "serial": serial_key(record.gate)}
+                              "serial": serial_key(record.key_spec)}
     shown = {option.name: list(values.get(option.field, ())) if option.kind == "words" else values.get(option.field)
              for option in CARRIED if option.name != "headers"}
-    if costs := about_of(record.gate or b"").costs:
+    if costs := spec_of(record.key_spec or b"").costs:
         shown["costs"] = dict(costs)
     return {"tenant": shown.pop("tenant"), "keys": shown.pop("limit"), "serial": shown.pop("serial"), **shown}
 

@@ -11,7 +11,7 @@ from callboard.core.kv.values import InList
 from callboard.core.limits.key_capacity import limit_of
 from callboard.core.limits.permits import uses_key
 from callboard.core.limits.stored_admission import HOLDS
-from callboard.core.limits.wait_lists import KEY, about_of, asked_ms_of, key_of_list
+from callboard.core.limits.wait_lists import KEY, asked_ms_of, key_of_list, spec_of
 from callboard.core.limits.wait_reason import describe_limit
 from callboard.core.limits.waiter_counts import Names, narrowed
 from callboard.core.monitoring.waits import key_waits, read_keys
@@ -120,7 +120,7 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
     (entries,) = store.read_entries([InList(HOLDS, limit=PAGE_MAX)]).entries
     held: dict[str, list[str]] = {}
     for entry in entries:
-        for key in about_of(entry.data).keys if uses_key(entry.place) else ():
+        for key in spec_of(entry.data).keys if uses_key(entry.position) else ():
             held.setdefault(key, []).append(entry.id)
     states = store.job_states([entry.id for entry in entries]) if held else {}
     names = Names(waits.keys.rows.values(), waits.own)
@@ -136,7 +136,7 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
     keys = read_keys(store, listed, list(waits.keys.rows.values())) if listed else waits.keys
     callers = _callers(store, {name: [*sorted(holders.get(name, ()))[:_SOME], *_waiters(waits, name)]
                                for name in listed})
-    costs = _costs([entry.data for entry in entries if uses_key(entry.place)], waits, names)
+    costs = _costs([entry.data for entry in entries if uses_key(entry.position)], waits, names)
     views = tuple(_view(bare_view(name, keys), waits, holders.get(name, ()), states)
                   ._replace(callers=callers[name], cost=costs.get(name)) for name in listed)
     return KeyUses(waits, keys, views, held, states, _left_out(waits, len(order) - len(listed), len(entries)))
@@ -145,11 +145,11 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
 def _costs(held: Sequence[bytes], waits: KeyWaits, names: Names) -> dict[str, int]:
     """Return the total cost of the `held` key specs, for each name whose jobs have costs."""
     totals: Counter[str] = Counter()
-    for about in map(about_of, held):
-        for key in about.keys:
-            totals[names.of(key)] += about.cost(key)
-    specs = {*held, *(one.gate or b"" for head in waits.heads.values() for one in head)}
-    return {names.of(key): totals[names.of(key)] for spec in specs for key, _ in about_of(spec).costs}
+    for spec in map(spec_of, held):
+        for key in spec.keys:
+            totals[names.of(key)] += spec.cost(key)
+    specs = {*held, *(one.key_spec or b"" for head in waits.heads.values() for one in head)}
+    return {names.of(key): totals[names.of(key)] for spec in specs for key, _ in spec_of(spec).costs}
 
 
 def _waiters(waits: KeyWaits, name: str) -> list[str]:
@@ -234,7 +234,7 @@ def one_key(store: JobStore, name: str) -> OneKey:
     at_least = uses.waits.at_least
     if not view.waiting and not view.family:  # it may be counted under its prefix
         waiters, view, at_least = _in_wait_list(store, view, uses, waiters)
-    first = sorted(waiters, key=lambda one: one.place)[:READ_MAX]
+    first = sorted(waiters, key=lambda one: one.position)[:READ_MAX]
     holders = list(dict.fromkeys(job_id for key, ids in uses.held.items() if covers(key) for job_id in ids))[:READ_MAX]
     ids = [*(one.id for one in first), *holders]
     return OneKey(view, keys, _by_name(store.records(ids) if ids else ()), at_least,
@@ -249,7 +249,7 @@ def _in_wait_list(store: JobStore, view: KeyView, uses: KeyUses, seen: Sequence[
     wait_list = KEY + view.name
     head = () if wait_list in named else store.read_wait_lists([ListHead(wait_list, PAGE_MAX)]).heads[0]
     waiters = [*seen, *head]
-    since_ms = min(filter(None, (asked_ms_of(one.place) for one in waiters)), default=None)
+    since_ms = min(filter(None, (asked_ms_of(one.position) for one in waiters)), default=None)
     return (waiters, view._replace(waiting=sum(named.values()) + len(head), since_ms=since_ms),
             uses.waits.at_least or len(head) == PAGE_MAX)
 
@@ -260,7 +260,7 @@ def _by_name(jobs: Iterable[JobRecord]) -> tuple[Callers, ...]:
         alike.setdefault((job.name, job.queue), []).append(job)
     found: list[Callers] = []
     for (name, queue), some in alike.items():
-        waiting = sorted((asked_ms_of(job.place) or job.pushed_ms, job.id) for job in some
+        waiting = sorted((asked_ms_of(job.position) or job.pushed_ms, job.id) for job in some
                          if job.state is JobState.WAITING)
         since_ms, first = waiting[0] if waiting else (None, "")
         found.append(Callers(name, queue, len(waiting), sum(job.state is JobState.RUNNING for job in some), since_ms,

@@ -6,7 +6,7 @@ import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.durable.inbox import Inbox, ask_messages, box_of
+from callboard.core.durable.inbox import Inbox, ask_messages, inbox_id_of
 from callboard.core.durable.published import last_publisher, read_value, value_name
 from callboard.core.errors import NotFound, StoreUnavailable
 from callboard.core.kv.kinds import INBOX
@@ -53,9 +53,10 @@ class Query:
                            record.id)
         if (is_found := self._read(record.id)) or record.state in LIVE:
             return is_found
-        if (box := box_of(record.id, serial_key(record.gate))) != record.id:
-            may_come = self._may_come_later(box, record)  # first: a reader stores its values before it ends or sleeps
-            if (is_found := self._read_later(box, record)) or may_come:
+        if (inbox_id := inbox_id_of(record.id, serial_key(record.key_spec))) != record.id:
+            # First: a reader stores its values before it ends or sleeps.
+            may_come = self._may_come_later(inbox_id, record)
+            if (is_found := self._read_later(inbox_id, record)) or may_come:
                 self.poll_s = _FIRST_POLL_S if math.isinf(self.poll_s) else min(POLL_S, self.poll_s * _POLL_GROWTH)
                 return is_found
         if record.state is not JobState.COMPLETED:
@@ -63,17 +64,17 @@ class Query:
         raise NotFound(f"job {record.id} ({record.name}) has completed, and has not {self.goal}: `callboard job "
                        f"{record.id}` shows its values", record.id)
 
-    def _read_later(self, box: str, ended: JobRecord) -> bool:
+    def _read_later(self, inbox_id: str, ended: JobRecord) -> bool:
         """Read the value from a later reader, which may have taken the message that was posted to this one."""
-        publisher = last_publisher(self._store, box, self._name)
+        publisher = last_publisher(self._store, inbox_id, self._name)
         later = None if publisher is None else self._store.job(publisher)
         return later is not None and _succeeds(later, ended) and self._read(later.id)
 
-    def _may_come_later(self, box: str, ended: JobRecord) -> bool:
+    def _may_come_later(self, inbox_id: str, ended: JobRecord) -> bool:
         """Return True if a later reader is live or will start."""
-        messages, entries = self._store.read_entries([ask_messages(box, 1), InList(INBOX, box)]).entries
-        inbox = Inbox(box, entries)
-        if inbox.head is None or tenant_and_keys(inbox.head.key_spec)[0] != tenant_and_keys(ended.gate)[0]:
+        messages, entries = self._store.read_entries([ask_messages(inbox_id, 1), InList(INBOX, inbox_id)]).entries
+        inbox = Inbox(inbox_id, entries)
+        if inbox.head is None or tenant_and_keys(inbox.head.key_spec)[0] != tenant_and_keys(ended.key_spec)[0]:
             return False
         if messages:
             return True
@@ -87,4 +88,4 @@ def _succeeds(later: JobRecord, ended: JobRecord) -> bool:
     """Return True for a later reader of the same function and tenant, which are what a token is limited to."""
     return ((later.pushed_ms, later.token or (0, 0)) > (ended.pushed_ms, ended.token or (0, 0))
             and later.name.partition("@")[0] == ended.name.partition("@")[0]
-            and tenant_and_keys(later.gate)[0] == tenant_and_keys(ended.gate)[0])
+            and tenant_and_keys(later.key_spec)[0] == tenant_and_keys(ended.key_spec)[0])

@@ -71,28 +71,28 @@ def step_name_of(job_id: str) -> str:
 
 def _sleepers(store: JobStore, jobs: Sequence[JobRecord], awaited: Mapping[str, Sequence[Awaited]]) -> list[Sleeper]:
     waits = [(job, one) for job in jobs for one in awaited.get(job.id, ()) if one.what is not WaitKind.TIME]
-    ids = list({event_id(one.box, one.name) for _, one in waits if one.what is WaitKind.EVENT})
+    ids = list({event_id(one.mailbox_id, one.name) for _, one in waits if one.what is WaitKind.EVENT})
     events = {entry.id: entry for part in in_parts(ids)
               for entry in store.read_entries([ByIds(EVENT, part)]).entries[0]}
-    states = states_of(store, list({one.box for job, one in waits if one.box != job.id}))
-    live = {box for box, state in states.items() if state in LIVE}
+    states = states_of(store, list({one.mailbox_id for job, one in waits if one.mailbox_id != job.id}))
+    live = {mailbox_id for mailbox_id, state in states.items() if state in LIVE}
     return [_sleeper(job, awaited.get(job.id, ()), events, live) for job in jobs]
 
 
 def _sleeper(job: JobRecord, waits: Sequence[Awaited], events: Mapping[str, KvEntry], live: Collection[str]) -> Sleeper:
     """Name each event once, under the topmost ancestor that still takes it."""
     own, shown, answered = job.id, dict[tuple[WaitKind, str], Awaited](), list[Awaited]()
-    receiver = Receiver(own, [own, *{one.box for one in waits}])
+    receiver = Receiver(own, [own, *{one.mailbox_id for one in waits}])
     # The job's own mailbox, then its ancestors', and last its workflow's, which is stored first.
-    for one in sorted(waits, key=lambda one: one.what is WaitKind.EVENT and own != one.box == flow_of(own)):
+    for one in sorted(waits, key=lambda one: one.what is WaitKind.EVENT and own != one.mailbox_id == flow_of(own)):
         before = shown.setdefault((one.what, one.name), one)
-        if one.what is WaitKind.JOB and one.box not in live:
+        if one.what is WaitKind.JOB and one.mailbox_id not in live:
             answered.append(one)
         elif one.what is WaitKind.EVENT:
-            event = events.get(event_id(one.box, one.name))
-            if event is not None and (one.box == own or _is_for(event, receiver)):
+            event = events.get(event_id(one.mailbox_id, one.name))
+            if event is not None and (one.mailbox_id == own or _is_for(event, receiver)):
                 answered.append(one)
-            elif event is None and before.box == own and one.box in live:
+            elif event is None and before.mailbox_id == own and one.mailbox_id in live:
                 shown[one.what, one.name] = one
     return Sleeper(job, tuple(shown.values()), next(iter(answered), None))
 

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any
 
 from callboard.backends.durable.step_values import decode_untyped
 from callboard.core.durable.history import History
-from callboard.core.durable.memory import is_result
+from callboard.core.durable.history_format import is_result
 from callboard.core.durable.steps import pack_steps, step_name
 from callboard.core.errors import NotFound
 from callboard.core.execution.large_results import whole
 from callboard.core.execution.result_types import child_result, winner_in
-from callboard.core.execution.run_entries import read_memory, watched_id
+from callboard.core.execution.run_entries import load_history, watched_id
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import Change, Put
 from callboard.core.lifecycle import LIVE
@@ -65,7 +65,7 @@ class StepResult:
         if not self._is_watched and record.state in LIVE:
             put = Put(STEP, watched_id(job_id), pack_steps({}, ""), job_id)
             self._is_watched = store.apply_changes([Change([put], owner=job_id)]).done[0]
-        entries = read_memory(store, job_id)
+        entries = load_history(store, job_id)
         if self.name in entries:
             self.value = stored_result(store, entries, self.name)
         return [name for name in entries if is_result(name)]

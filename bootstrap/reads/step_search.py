@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.durable.agent_steps import readable_result
-from callboard.core.durable.memory import steps_and_waits, whole
+from callboard.core.durable.history_format import steps_and_waits, whole
 from callboard.core.durable.step_views import AGENT_KINDS
-from callboard.core.execution.run_entries import memory_in
+from callboard.core.execution.run_entries import history_in
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import InList
 from callboard.core.storage.job_states import in_parts
@@ -55,5 +55,5 @@ def _having_reached(store: JobStore, job_ids: list[str], step: str) -> Iterator[
     durable = set(remembering(store, job_ids))
     for part in in_parts([job_id for job_id in job_ids if job_id in durable], _HISTORIES_AT_ONCE):
         for job_id, pages in zip(part, store.read_entries([InList(STEP, one) for one in part]).entries, strict=True):
-            if any(one.name == step for one in steps_and_waits(whole(memory_in(job_id, pages)))):
+            if any(one.name == step for one in steps_and_waits(whole(history_in(job_id, pages)))):
                 yield job_id

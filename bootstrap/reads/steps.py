@@ -65,10 +65,10 @@ def read_run(store: JobStore, job: JobRecord) -> RunView:
         return RunView(history, [])
 
     def result(entry: Entry) -> Any:
-        is_stored = entry.what != "event" and history.memory.get(entry.name)
-        return stored_result(store, history.memory, entry.name) if is_stored else entry.value
+        is_stored = entry.what != "event" and history.stored.get(entry.name)
+        return stored_result(store, history.stored, entry.name) if is_stored else entry.value
 
-    steps = history_steps(job, history.memory, history.entries, store.store_now_ms(), result)
+    steps = history_steps(job, history.stored, history.entries, store.store_now_ms(), result)
     _follow_children(store, steps)
     return RunView(history, steps if job.state in LIVE else _with_compensations(store, job, steps))
 

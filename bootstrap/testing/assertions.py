@@ -13,7 +13,7 @@ from callboard.core.definitions.calls import fields_of
 from callboard.core.definitions.definition import BoundJob, JobDefinition
 from callboard.core.errors import InvalidArgument, UsageError
 from callboard.core.job import Job
-from callboard.core.limits.wait_lists import about_of, serial_key, tenant_and_keys
+from callboard.core.limits.wait_lists import serial_key, spec_of, tenant_and_keys
 from callboard.core.registry import arguments_of, registry
 from callboard.core.scheduling.replacements import replacements_of
 from callboard.jobs import FunctionJob
@@ -225,8 +225,8 @@ def _pushed(job: NewJob, unique: str | None) -> PushedJob:
     arguments, options = arguments_of(job.name, job.body), read_body(job.body).options
     headers, tags = options.get("headers", {}), options.get("tags", ())
     return PushedJob(job.id, job.name, job.queue, arguments, headers, job.delay_s, job.priority, unique,
-                     job.max_attempts, job.timeout_s, tags, job.at_most_once, job.expires_s, *tenant_and_keys(job.gate),
-                     serial_key(job.gate), dict(about_of(job.gate or b"").costs))
+                     job.max_attempts, job.timeout_s, tags, job.at_most_once, job.expires_s,
+                     *tenant_and_keys(job.key_spec), serial_key(job.key_spec), dict(spec_of(job.key_spec or b"").costs))
 
 
 def _matching(everything: list[PushedJob], wanted: _Wanted) -> list[PushedJob]:

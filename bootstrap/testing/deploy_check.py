@@ -11,10 +11,10 @@ from callboard.backends.executors.runs.job_runner import Ending, Runs
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import read_body
-from callboard.core.durable.memory import last_calls
+from callboard.core.durable.history_format import last_calls
 from callboard.core.errors import CodecError, InvalidArgument, TimeLimitExceeded
 from callboard.core.execution.outcome import QueueDefaults
-from callboard.core.execution.run_entries import read_memory
+from callboard.core.execution.run_entries import load_history
 from callboard.core.execution.runs import EndKind
 from callboard.core.lifecycle import HELD, LIVE, Event
 from callboard.core.records import JobState, Step, TakenJob, Token
@@ -160,7 +160,7 @@ class DeployCheck:
             return [Finding("running", "its history is still being written: check again once it sleeps")]
         self._left.reset()
         # The code of any other job is its work, not a replay.
-        if not (has_history and last_calls(read_memory(self._store, job.id))):
+        if not (has_history and last_calls(load_history(self._store, job.id))):
             return []
         return self._replay(job, taken, run.definition.options.timeout_s or QueueDefaults().timeout_s)
 

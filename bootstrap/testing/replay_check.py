@@ -17,7 +17,7 @@ from callboard.backends.system import boot_ns
 if TYPE_CHECKING:
     from collections.abc import Generator
 
-    from callboard.backends.durable.run_state import Call
+    from callboard.backends.durable.run_state import DurableCall
     from callboard.core.context import JobContext
     from callboard.core.durable.job_warnings import WarningCode
 
@@ -69,7 +69,7 @@ class CheckedSteps(JobSteps):
         self._forced: Sleeping | None = None
 
     @contextmanager
-    def _calling(self, name: str, threads: int = 0) -> Generator[Call]:
+    def _calling(self, name: str, threads: int = 0) -> Generator[DurableCall]:
         with super()._calling(name, threads) as call:
             if call.outer is not None or self.execution.stopped is not None:
                 yield call
@@ -92,7 +92,7 @@ class CheckedSteps(JobSteps):
             return in_loop() and asyncio.current_task() is task
         return threading.get_ident() == self._thread and not in_loop()
 
-    def _compare(self, call: Call) -> None:
+    def _compare(self, call: DurableCall) -> None:
         trace = self._trace
         if self._is_main():
             if self._position < len(trace.ordered):

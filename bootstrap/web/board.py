@@ -40,7 +40,7 @@ _RATE_MINUTES: Final = 5
 _NOTHING: Final = Markup()
 
 
-class Row(NamedTuple):
+class QueueRow(NamedTuple):
     """A row of the overview."""
 
     name: str
@@ -119,24 +119,26 @@ def _rate(completed: Sequence[int]) -> str:
     return f"{mean:,}" if mean else ""
 
 
-def _all(snapshot: Snapshot) -> Row:
+def _all(snapshot: Snapshot) -> QueueRow:
     """Return the row of totals."""
     lines, status = list(snapshot.history.queues.values()), snapshot.status
     completed = [sum(column) for column in zip(*(line.completed for line in lines), strict=True)]
     failed = [sum(column) for column in zip(*(line.failed for line in lines), strict=True)]
     running = min(status.slots, sum(queue.running for queue in status.queues))
-    return Row("All queues", waiting_text(*status.queues), snapshot.age(min(snapshot.first_ms.values(), default=None)),
-               running=f"{running:,} of {status.slots:,}", rate=_rate(completed), idle=not running, kind="all",
-               past=charts.bars(completed, failed, "Jobs that completed, by the minute; below them those that failed"))
+    return QueueRow("All queues", waiting_text(*status.queues),
+                    snapshot.age(min(snapshot.first_ms.values(), default=None)),
+                    running=f"{running:,} of {status.slots:,}", rate=_rate(completed), idle=not running, kind="all",
+                    past=charts.bars(completed, failed,
+                                     "Jobs that completed, by the minute; below them those that failed"))
 
 
-def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> Row:
+def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> QueueRow:
     snapshot = context.now
     line = snapshot.history.queue(queue.queue)
     minutes = None if reason else empties(snapshot, queue)
     due, fires = due_minutes(snapshot, queue.queue), ticks(snapshot, queue.queue)
     text = outlook(snapshot, queue, reason, lambda minutes: empty_at(context, minutes))
-    return Row(
+    return QueueRow(
         queue.queue, waiting_text(queue), snapshot.age(queue.waits.since_ms), queue.busy if queue.slots else "",
         _rate(line.completed),
         charts.bars(line.completed, line.failed, f"{queue.queue}: completed by the minute, failed below"),

@@ -276,7 +276,7 @@ def last_steps(scale: Scale) -> int:
     return 5 if scale.step_minutes == 1 else 2
 
 
-class Row(NamedTuple):
+class ChartRow(NamedTuple):
     """A chart row. `tone` is the CSS class of the comment `summary`."""
 
     name: str
@@ -320,7 +320,7 @@ class Focus:
         minutes = known[-1][0] - known[0][0] if known else 0
         return (known[-1][1] - known[0][1]) / minutes if minutes else 0.0
 
-    def rows(self) -> list[Row]:
+    def rows(self) -> list[ChartRow]:
         """Return the rows for the jobs in focus, and one for all others."""
         found = [self._finished("Finished", f"{self.name}, a minute" if self.name else "a minute", others=False),
                  self._takes(), self._waiting()]
@@ -339,7 +339,7 @@ class Focus:
     def _ends(self) -> tuple[Rollup, Rollup]:
         return joined(self._period.steps[-self._last:]), joined(self._period.before[-self._last:])
 
-    def _finished(self, name: str, remark: str, *, others: bool) -> Row:
+    def _finished(self, name: str, remark: str, *, others: bool) -> ChartRow:
         def rate(step: Rollup) -> float:
             return step.a_minute(self.runs(step, others=others).completed)
 
@@ -347,7 +347,7 @@ class Focus:
         raised = [step.a_minute(self.runs(step, others=others).raised) for step in self._period.steps]
         label = f"{name}: completed, failed below; dotted: {word}"
         past = charts.bars([one or 0 for one in now], raised, label, before)
-        row = Row(name, remark, charts.figure(rate(end)) if end.minutes else _UNKNOWN, past)
+        row = ChartRow(name, remark, charts.figure(rate(end)) if end.minutes else _UNKNOWN, past)
         if not end.minutes or not end_before.minutes:
             return row._replace(summary="" if end_before.minutes else f"nothing is known of {word}")
         more = rate(end) - rate(end_before)
@@ -358,21 +358,21 @@ class Focus:
         percent = f"{more / rate(end_before) * 100:+,.0f}".replace("-", "\N{MINUS SIGN}")
         return row._replace(summary=f"{percent} % against {word}", tone="worse" if more < 0 else "same")
 
-    def _takes(self) -> Row:
+    def _takes(self) -> ChartRow:
         now, before = self._lines(lambda step: self.runs(step).p95_s)
         took_s, before_s = (self.runs(one).p95_s for one in self._ends())
         past = _area(now, before, "The time within which 95 of 100 runs ended", _seconds)
         worse = took_s is not None and before_s is not None and took_s >= SLOWER * before_s
-        return Row("A job takes", "95th percentile", _seconds(took_s), past,
-                   "" if before_s is None else f"{_seconds(before_s)} {self._period.scale.before}",
-                   "worse" if worse else "same")
+        return ChartRow("A job takes", "95th percentile", _seconds(took_s), past,
+                        "" if before_s is None else f"{_seconds(before_s)} {self._period.scale.before}",
+                        "worse" if worse else "same")
 
-    def _waiting(self) -> Row:
+    def _waiting(self) -> ChartRow:
         now, before = self._lines(self.waiting)
         where = self._trouble.queues if self._trouble else ()
         last = next((one for one in reversed(now[-self._last:]) if one is not None), None)
-        row = Row("Waiting", f"in {some(where, len(where))}" if where else "", _count(last),
-                  _area(now, before, "Jobs that waited", _count))
+        row = ChartRow("Waiting", f"in {some(where, len(where))}" if where else "", _count(last),
+                       _area(now, before, "Jobs that waited", _count))
         growth = round(self.growth(len(now) - self._last, len(now) - 1))
         if growth and abs(growth) * self._last > SAME_SHARE / 2 * (last or 0):
             return row._replace(summary=f"{'grows' if growth > 0 else 'shrinks'} by {abs(growth):,} a minute",

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 ROWS_MAX: Final = 100
 
 
-class Row(NamedTuple):
+class CauseRow(NamedTuple):
     """A cause on the page."""
 
     kind: str
@@ -63,11 +63,11 @@ def _when(context: PageContext, group: Group) -> str:
     return f"at {end}" if start == end else f"between {start} and {end}"
 
 
-def _row(context: PageContext, group: Group) -> Row:
+def _row(context: PageContext, group: Group) -> CauseRow:
     text, tone = {"works": ("One was tried: it works.", "good"), "failed": ("One was tried: it failed again.", ""),
                   "waits": ("One is being tried.", "")}.get(group.tried, ("", ""))
     place = group.cause.place if group.cause.in_code else ""
-    return Row(
+    return CauseRow(
         group.cause.kind, context.message(group), group.cause.name, place, _when(context, group), group.number,
         charts.marks(group.known.minutes, f"{group.number} failed"), text, tone, tuple(buttons_of(context, group)),
         context.to.job(group.known.newest.id), context.to.flow(group.remedy.undo) if group.remedy.undo else "")

@@ -42,7 +42,7 @@ def menus(context: PageContext, query: Query, found: Found, states: Sequence[str
     jobs = [*found.shown, *ended_jobs(context)]
     values = [("State", "state", states), ("Queue", "queue", [one.queue for one in context.now.status.queues]),
               ("Job", "name", sorted(job.name for job in jobs)),
-              ("Tenant", "tenant", sorted(tenant_and_keys(job.gate)[0] or "" for job in jobs)),
+              ("Tenant", "tenant", sorted(tenant_and_keys(job.key_spec)[0] or "" for job in jobs)),
               ("Pushed within", "since", ("15m", "1h", "1d", "7d")),
               ("Step", "step", _step_names(context, found.shown or jobs))]
     if query.step:

@@ -190,8 +190,8 @@ def page(context: PageContext) -> dict[str, Any]:
         "inbox": inbox, "messages": [value_text(preview(one, CALL_MAX, context.person.masks), CALL_MAX)
                                      for one in inbox.messages if context.person.sees],
         "published": _published(context, job_id),
-        "entity": [(key, context.to.page("entity", key=key))] if (key := serial_key(record.gate)) else [],
-        "job_keys": [(key, context.to.page("work", key=key)) for key in tenant_and_keys(record.gate)[1]],
+        "entity": [(key, context.to.page("entity", key=key))] if (key := serial_key(record.key_spec)) else [],
+        "job_keys": [(key, context.to.page("work", key=key)) for key in tenant_and_keys(record.key_spec)[1]],
         "tags": [(tag, context.to.page("jobs", q=typed("tag", tag))) for tag in view_of(record).tags],
     }
 
@@ -330,7 +330,7 @@ def _to_come(context: PageContext, record: JobRecord, number: int, before_ms: in
         if wakes_ms(record) is None:
             return Run(f"{number}", "when it is woken", "", past, "", charts.lane([charts.Stretch(0, 100, "waits")]))
         return Run(f"{number}", f"by {waits.until(context, record)}", "", past, "", guess)
-    if record.state is not JobState.DELAYED or is_unroutable(record.line) or record.due_ms <= scale.end_ms:
+    if record.state is not JobState.DELAYED or is_unroutable(record.list_name) or record.due_ms <= scale.end_ms:
         return Run(f"{number}", "waits", "", past, "", charts.lane([]))
     return Run(f"{number}", f"due at {context.times.at(record.due_ms, '%H:%M:%S')}", "", past, "", guess)
 

@@ -63,7 +63,7 @@ class State(NamedTuple):
     href: str
 
 
-class Row(NamedTuple):
+class JobListRow(NamedTuple):
     """A job on the page."""
 
     line: Line
@@ -190,14 +190,14 @@ def _actions(context: PageContext, query: Query, number: int, found: Found) -> l
     return [COMMANDS[name].ask(fields) for name in names] if number > 0 else []
 
 
-def _row(context: PageContext, job: JobRecord, state: str, step: StepView | None) -> Row:
+def _row(context: PageContext, job: JobRecord, state: str, step: StepView | None) -> JobListRow:
     remark, when = _summary(context, job)
     if not state:
         remark = ": ".join(filter(None, (job.state.name.lower(), remark)))
     most = "" if job.max_attempts is None else f" of {job.max_attempts:,}"
     href = context.to.flow(job.id) if is_flow(job) else context.to.job(job.id)
-    return Row(context.line(job), href, job.queue, remark, f"{job.attempts:,}{most}", when,
-               "" if step is None else _outcome(context, step))
+    return JobListRow(context.line(job), href, job.queue, remark, f"{job.attempts:,}{most}", when,
+                      "" if step is None else _outcome(context, step))
 
 
 def _outcome(context: PageContext, step: StepView) -> str:
@@ -216,11 +216,11 @@ def _summary(context: PageContext, job: JobRecord) -> tuple[str, str]:
         slept = span(max(0, now_ms - job.history[-1].ended_ms))
         return "sleeps, or awaits an event or a job", slept if job.state is JobState.WAITING else until(context, job)
     if job.state is JobState.WAITING:
-        limited = job.line.startswith(FOR_ADMISSION)
+        limited = job.list_name.startswith(FOR_ADMISSION)
         what = "its steps" if is_flow(job) else "a limit, or its turn" if limited else "other steps"
         return what, span(max(0, now_ms - job.pushed_ms))
     if job.state is JobState.DELAYED:
-        if is_unroutable(job.line):
+        if is_unroutable(job.list_name):
             return f"no node knows {job.name}", ""
         why = f"attempt {job.attempts:,} failed: {error}" if job.attempts else "pushed with a delay"
         return why, day(job.due_ms, now_ms)

@@ -43,7 +43,7 @@ class Run(NamedTuple):
     guess: Markup
 
 
-class Row(NamedTuple):
+class NodeListRow(NamedTuple):
     """A live node, or one seen in the last hour."""
 
     name: str
@@ -104,7 +104,7 @@ def _losses(context: PageContext) -> dict[str, str]:
 
 
 def _row(context: PageContext, node: NodeView, jobs: Sequence[RunningView], records: Mapping[str, JobRecord],
-         apps: Mapping[str, str]) -> Row:
+         apps: Mapping[str, str]) -> NodeListRow:
     snapshot = context.now
     held = min(node.slots, sum(pool.held for pool in node.pools))
     pools = " ".join(f"{','.join(pool.queues)}:{pool.slots}" for pool in node.pools)
@@ -123,7 +123,7 @@ def _row(context: PageContext, node: NodeView, jobs: Sequence[RunningView], reco
                                             ("runs one job alone", node.isolating), ("not ready", bool(unready)),
                                             *{one.state: True for one in outliers}.items()) if true)
     order = COMMANDS["undrain" if node.draining else "drain"]
-    return Row(
+    return NodeListRow(
         node.node, tag, "; ".join(words), f"{held:,} of {node.slots:,}", _area(context, node.node, node.slots),
         (order.ask({"node": node.node}),) if context.may(order.role) else (),
         tuple(_run(context, job, records[job.id]) for job in jobs[:JOBS_MAX] if job.id in records))
@@ -134,8 +134,8 @@ def _area(context: PageContext, node: str, slots: int) -> Markup:
     return charts.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")
 
 
-def _gone(context: PageContext, name: str, lost: Mapping[str, str]) -> Row:
-    return Row(name, "", lost.get(name, "has ended"), "", _area(context, name, 1), gone=True)
+def _gone(context: PageContext, name: str, lost: Mapping[str, str]) -> NodeListRow:
+    return NodeListRow(name, "", lost.get(name, "has ended"), "", _area(context, name, 1), gone=True)
 
 
 def _run(context: PageContext, job: RunningView, record: JobRecord) -> Run:

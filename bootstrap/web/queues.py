@@ -81,7 +81,7 @@ def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> ListRo
                text or ("paused" if queue.paused else "; ".join(queue.apart)), held=reason is not None)
 
 
-class Row(NamedTuple):
+class ForecastRow(NamedTuple):
     """A chart row with the queue's last hour and its forecast."""
 
     name: str
@@ -253,7 +253,7 @@ def _busy(context: PageContext, pools: Iterable[tuple[str, PoolStatus]]) -> list
 
 
 def _rows(context: PageContext, queue: QueueView, line: QueueLine, fast: Pace | None, minutes: float | None,
-          pools: Sequence[tuple[str, PoolStatus]]) -> list[Row]:
+          pools: Sequence[tuple[str, PoolStatus]]) -> list[ForecastRow]:
     snapshot = context.now
     waiting = [one or 0 for one in line.waiting]
     due = queue.waits.due
@@ -263,17 +263,18 @@ def _rows(context: PageContext, queue: QueueView, line: QueueLine, fast: Pace | 
     rate = round(fast.ended) if fast else 0
     new = round(fast.came) if fast else 0
     return [
-        Row("Waiting", "; ".join(queue.apart), waiting_text(queue) or "0",
-            charts.area(waiting, top, "Jobs that waited, by the minute"),
-            f"grows by {queue.grows:,} a minute" if queue.grows else
-            f"empty at {empty_at(context, minutes)}" if minutes is not None else "",
-            charts.ramp(due, top, SOON_MINUTES, minutes) if due else _NOTHING, worse=queue.grows > 0),
-        Row("Finished", "a minute", f"{rate:,}", charts.bars(line.completed, line.failed, "Finished by the minute"),
-            f"{new:,} new one{'s' * (new != 1)} a minute" if new else ""),
-        Row("Wait before start", "longest of each minute", snapshot.age(queue.waits.due_since_ms),
-            charts.waits(line.wait_s, "The longest wait of each minute"), "dotted: 1 min", faint=True),
-        Row("Slots busy", "", queue.busy,
-            charts.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")),
+        ForecastRow("Waiting", "; ".join(queue.apart), waiting_text(queue) or "0",
+                    charts.area(waiting, top, "Jobs that waited, by the minute"),
+                    f"grows by {queue.grows:,} a minute" if queue.grows else
+                    f"empty at {empty_at(context, minutes)}" if minutes is not None else "",
+                    charts.ramp(due, top, SOON_MINUTES, minutes) if due else _NOTHING, worse=queue.grows > 0),
+        ForecastRow("Finished", "a minute", f"{rate:,}",
+                    charts.bars(line.completed, line.failed, "Finished by the minute"),
+                    f"{new:,} new one{'s' * (new != 1)} a minute" if new else ""),
+        ForecastRow("Wait before start", "longest of each minute", snapshot.age(queue.waits.due_since_ms),
+                    charts.waits(line.wait_s, "The longest wait of each minute"), "dotted: 1 min", faint=True),
+        ForecastRow("Slots busy", "", queue.busy,
+                    charts.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")),
     ]
 
 

@@ -28,7 +28,7 @@ TICKS_MAX: Final = 100
 """An entry with more runs per day is drawn as a solid line."""
 
 
-class Row(NamedTuple):
+class CronRow(NamedTuple):
     """A cron entry.
 
     Attributes:
@@ -70,7 +70,7 @@ def _last_runs(context: PageContext, rows: list[ScheduleRow]) -> dict[str, JobRe
     return records_by_id(context.client.store, ids)
 
 
-def _row(context: PageContext, row: ScheduleRow, next_ms: int | None, records: Mapping[str, JobRecord]) -> Row:
+def _row(context: PageContext, row: ScheduleRow, next_ms: int | None, records: Mapping[str, JobRecord]) -> CronRow:
     now_ms = context.now.now_ms
     last = "has not run yet"
     if row.fired_ms is not None:
@@ -84,7 +84,7 @@ def _row(context: PageContext, row: ScheduleRow, next_ms: int | None, records: M
         there = f"in {span(next_ms - now_ms)}" if yours.endswith(local) else f"{local} there"
     rest = "resume-entry" if row.paused else "pause-entry"
     names = [name for name in ("run", rest, "remove") if context.may(COMMANDS[name].role)]
-    return Row(
+    return CronRow(
         title_of(row), last, row.unreadable or in_words(row.cron), row.cron, row.timezone.replace("_", " "),
         yours or ("paused" if row.paused else "never"), there, _day(context, row, next_ms),
         tuple(COMMANDS[name].ask({"entry": row.name}) for name in names))

@@ -125,7 +125,7 @@ class Query:
         if not self.terms:
             return ""
         typed = {value if key in {"", "tag"} else f"{key}:{value}" for key, value in pairs_of(self.text)}
-        names = {*tags_of(job), f"tenant:{tenant_and_keys(job.gate)[0] or ''}"}
+        names = {*tags_of(job), f"tenant:{tenant_and_keys(job.key_spec)[0] or ''}"}
         unmatched = {one.lower() for one in typed - names}
         return min((name for name in names if name.lower() in unmatched), default="")
 
@@ -156,7 +156,7 @@ def _texts(job: JobRecord, *, sees: bool) -> dict[str, tuple[str, ...]]:
     """Return a job's searchable texts by key. An argument may share its name with a built-in key."""
     view = view_of(job)
     known = {"id": (view.id,), "name": (view.name,), "queue": (view.queue,), "tag": view.tags,
-             "tenant": (tenant_and_keys(job.gate)[0] or "",), "version": (job.name.partition("@")[2],),
+             "tenant": (tenant_and_keys(job.key_spec)[0] or "",), "version": (job.name.partition("@")[2],),
              "node": (view.node or "",), "error": (view.error_kind, view.error[:_TEXT_MAX] if sees else "")}
     for name, value in view.arguments.items() if sees else ():
         known[name] = (*known.get(name, ()), _text(value))
@@ -387,7 +387,7 @@ def _in_order(store: JobStore, state: JobState, queue: str | None, size: int, ma
 
 def mark_text(mark: PageMark) -> str:
     """Encode a cursor for a URL. The wait list's name is in hex: a key or tenant may contain any separator."""
-    return f"{mark.place}.{mark.ref}.{mark.line.encode().hex()}".rstrip(".")
+    return f"{mark.position}.{mark.ref}.{mark.list_name.encode().hex()}".rstrip(".")
 
 
 def mark_of(text: str) -> PageMark | None:
@@ -398,6 +398,6 @@ def mark_of(text: str) -> PageMark | None:
     ref, _, wait_list = rest.partition(".")
     with suppress(ValueError):
         mark = PageMark(int(position), int(ref), bytes.fromhex(wait_list).decode())
-        if len(mark.line) <= LIST_NAME_MAX and "\0" not in mark.line:
+        if len(mark.list_name) <= LIST_NAME_MAX and "\0" not in mark.list_name:
             return mark
     raise InvalidArgument(f"invalid page cursor {text[:60]!r}")

@@ -64,7 +64,7 @@ class Details(NamedTuple):
     undone: Mapping[str, str]
 
 
-class Row(NamedTuple):
+class StepListRow(NamedTuple):
     """A step in the list."""
 
     name: str
@@ -219,14 +219,14 @@ def _questions(context: PageContext, found: Details) -> dict[str, Any]:
         for name, one in _asking(context, found).items() if all(form.event != name for form in forms)]}
 
 
-def _row(context: PageContext, found: Details, step: StepPlan) -> Row:
+def _row(context: PageContext, found: Details, step: StepPlan) -> StepListRow:
     record = found.described.get(step.name)
     several = sum(_to_retry(found, one) for one in found.plan.steps) > 1 and not _failed_with_parent(context, found)
     retries = several and _to_retry(found, step) and context.may(COMMANDS["retry-step"].role)
     fields = {"flow": found.root.id, "step": step.name, "steps": "1"}
     asleep = None if step.count(At.FAILED) else _sleeper(context, found, step)
     text = waits.brief(context, asleep) if asleep else "" if record is None else _summary(context, step, record)
-    return Row(
+    return StepListRow(
         step.name, _href(context, found, step), "delayed" if asleep else _state(found, step),
         _listed(step.after) if step.after else "",
         f"{step.count(At.DONE):,} of {len(step.jobs):,}" if step.many else "",

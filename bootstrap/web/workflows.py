@@ -26,7 +26,7 @@ STATES: Final = {"under way": JobState.WAITING, "failed": JobState.FAILED, "done
                  "cancelled": JobState.CANCELLED}
 
 
-class Row(NamedTuple):
+class WorkflowRow(NamedTuple):
     """A workflow."""
 
     name: str
@@ -94,13 +94,13 @@ def _sentence(parts: dict[str, Part]) -> str:
     return "There is no workflow among the newest jobs." if more else "There are no workflows."
 
 
-def _row(context: PageContext, name: str, record: JobRecord, part: Part) -> Row:
+def _row(context: PageContext, name: str, record: JobRecord, part: Part) -> WorkflowRow:
     done, steps = part.steps.get(record.id, (0, 0))
     now_ms = context.now.now_ms
     end_ms = record.finished_ms if record.finished_ms is not None else now_ms
     error = read_error(context.shown(record).error).message if record.state is JobState.FAILED else ""
     took = span(max(0, end_ms - record.pushed_ms))
-    return Row(
+    return WorkflowRow(
         name_of(context, record), context.to.flow(record.id), "running" if name == "under way"
         else record.state.name.lower(), record.queue, f"{done:,} of {steps:,}", error[:TEXT_MAX] or name,
         f"{context.times.day(end_ms, now_ms)}, took {took}" if record.finished_ms is not None else f"since {took}")

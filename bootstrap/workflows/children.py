@@ -7,7 +7,7 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
-from callboard.backends.durable.step_memory import store_of_jobs
+from callboard.backends.durable.step_history import store_of_jobs
 from callboard.core.body import read_body, with_tags
 from callboard.core.definitions.definition import BoundJob
 from callboard.core.definitions.options import TAGS_MAX
@@ -107,7 +107,7 @@ class _ChildQueue(Queue):
 
     def _write_flow(self, jobs: Sequence[NewJob], connection: object) -> tuple[str, ...]:
         root, *members = jobs = [jobs[0], *_with_tags_of(self._parent, jobs[1:])]
-        if (key := self._parent.serial) is not None and any(serial_key(job.gate) == key for job in jobs):
+        if (key := self._parent.serial) is not None and any(serial_key(job.key_spec) == key for job in jobs):
             raise PermanentError(f"a job can't wait for a child with its own serial key {key!r}, which would "
                                  "never get the turn: call its code directly, or push it without waiting")
         check_keys_of_ancestors(self.store, self._parent.job_id, jobs)

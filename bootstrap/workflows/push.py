@@ -9,7 +9,7 @@ from callboard.core.body import body_packer, carried
 from callboard.core.definitions.options import OPTIONS, WORKFLOW_OPTIONS, parse_options
 from callboard.core.errors import InvalidArgument
 from callboard.core.execution.result import encode_result
-from callboard.core.limits.key_spec import keys_of, limit_option, merge_costs, pack_about, unpack_about
+from callboard.core.limits.key_spec import keys_of, limit_option, merge_costs, pack_key_spec, unpack_key_spec
 from callboard.core.records import RESULT_TTL_S
 from callboard.core.storage.ids import FLOW_NAME, MEMBER, SINGLE, id_in_step
 from callboard.core.workflows.inputs import INPUTS, Input, Source, StepResult, pack_inputs
@@ -98,7 +98,7 @@ class FlowPush:
         for step in self._steps:
             start_s = self._start_s(step)
             for position, new in enumerate(self._jobs_of(step, source_of)):
-                waits = bool(step.after) or new.gate is not None
+                waits = bool(step.after) or new.key_spec is not None
                 yield replace(new, id=id_in_step(f"{flow_id}{MEMBER}{step.name}", position if step.many else SINGLE),
                               result_ttl_s=new.result_ttl_s or (RESULT_TTL_S if step.name in taken else 0.0),
                               waits=waits, delay_s=0.0 if waits else new.delay_s + start_s,
@@ -126,9 +126,9 @@ class FlowPush:
 
 def _with_keys(job: NewJob, limit: Mapping[str, int | str]) -> NewJob:
     """Return the job with the workflow's limit keys and costs added to its own."""
-    about = unpack_about(job.gate or b"")
-    return replace(job, gate=pack_about(about._replace(keys=keys_of(sorted({*about.keys, *limit})) or (),
-                                                       costs=merge_costs([*about.costs, *limit.items()]))))
+    spec = unpack_key_spec(job.key_spec or b"")
+    return replace(job, gate=pack_key_spec(spec._replace(keys=keys_of(sorted({*spec.keys, *limit})) or (),
+                                                         costs=merge_costs([*spec.costs, *limit.items()]))))
 
 
 def _apart(job: BoundJob, source_of: Callable[[StepResult], Source]) -> tuple[BoundJob, dict[str, Input]]:

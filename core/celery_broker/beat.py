@@ -42,7 +42,7 @@ class Term(NamedTuple):
 
     def read_ticks(self, store: KvStore) -> dict[str, int]:
         """Return the recorded last runs by `tick_id`, in microseconds since 1970."""
-        return {one.id: one.place for one in store.read_entries([InList(BEAT, self.app, _TICKS_MAX)]).entries[0]}
+        return {one.id: one.position for one in store.read_entries([InList(BEAT, self.app, _TICKS_MAX)]).entries[0]}
 
 
 def acquire(store: KvStore, app: str, node: str, ttl_s: float) -> Term | None:
@@ -51,7 +51,7 @@ def acquire(store: KvStore, app: str, node: str, ttl_s: float) -> Term | None:
     lease = _lease(app, ttl_s)
     found = store.read_entries([ByIds(BEAT, [lease.id])])
     (held,) = found.entries
-    if held and held[0].place > found.now_ms:
+    if held and held[0].position > found.now_ms:
         return None
     unchanged = Expect(BEAT, lease.id, held[0].version if held else ABSENT)
     written = store.apply_changes([Change([lease, Put(BEAT, f"term {app}", node.encode())], [unchanged])], durable=True)
@@ -59,4 +59,4 @@ def acquire(store: KvStore, app: str, node: str, ttl_s: float) -> Term | None:
 
 
 def _lease(app: str, ttl_s: float) -> Put:
-    return Put(BEAT, f"lease {app}", b"", place=round(ttl_s * 1000), from_now=True)
+    return Put(BEAT, f"lease {app}", b"", position=round(ttl_s * 1000), from_now=True)

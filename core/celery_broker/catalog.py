@@ -13,7 +13,7 @@ from callboard.core.definitions.options import PRIORITY_MAX
 from callboard.core.errors import CodecError
 from callboard.core.kv.kinds import CELERY_NODE
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import KeyLimit, NewJob
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ def job_of(queue: str, message: Message, options: TaskOptions) -> NewJob:
     if options.rate:
         more["l"] = keys = (rate_key(message.task),)
         more["h"] = {"rate_limit": f"{options.rate:g}/s"}
-        key_spec = pack_about(KeySpec(queue, keys, None, priority, not options.at_most_once))
+        key_spec = pack_key_spec(KeySpec(queue, keys, None, priority, not options.at_most_once))
     return NewJob(job_id_of(message.task_id), escape(message.task), queue, encode_message(message, more), priority,
                   max_attempts=1, timeout_s=options.timeout_s(message), has_failed_hook=True,
                   at_most_once=options.at_most_once, gate=key_spec)
@@ -127,12 +127,12 @@ def read_bindings(store: JobStore) -> list[Binding]:
 def register_node(store: JobStore, node: str, started_ms: int, facts: Mapping[str, Any]) -> bool:
     """Store a node's answers to `inspect`. Return False if another of its processes has done so since its start."""
     (own,) = store.read_entries([ByIds(CELERY_NODE, [node])]).entries
-    if own and own[0].place == started_ms:
+    if own and own[0].position == started_ms:
         return False
     (old,) = store.read_entries([InList(CELERY_NODE, limit=_ENTRIES_MAX, last=started_ms - _NODE_START_MAX_MS)]).entries
     live = {view.info.node for view in store.sessions()}
     dead = [Drop(CELERY_NODE, one.id) for one in old if one.id not in live and one.id != node]
-    put = Put(CELERY_NODE, node, encode(facts, what="the app's settings and tasks"), place=started_ms)
+    put = Put(CELERY_NODE, node, encode(facts, what="the app's settings and tasks"), position=started_ms)
     unchanged = Expect(CELERY_NODE, node, own[0].version if own else ABSENT)
     return store.apply_changes([Change([*dead, put], [unchanged])], durable=True).done[0]
 

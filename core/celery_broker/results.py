@@ -37,7 +37,7 @@ def read_results(store: KvStore, keys: Sequence[str]) -> dict[str, bytes]:
     results: dict[str, bytes] = {}
     for start in range(0, len(keys), _PAGE):
         found = store.read_entries([ByIds(CELERY_RESULT, keys[start:start + _PAGE])])
-        results |= {one.id: _opened(one)[1:] for one in found.entries[0] if one.place > found.now_ms}
+        results |= {one.id: _opened(one)[1:] for one in found.entries[0] if one.position > found.now_ms}
     return results
 
 
@@ -57,14 +57,14 @@ def _checked(data: bytes) -> bytes:
 def write_result(store: KvStore, key: str, data: bytes, ttl_s: float | None, *, is_final: bool = False) -> None:
     """Write a result, unless a final one is there. Raises PayloadTooLarge."""
     put = Put(CELERY_RESULT, key, (_FINAL if is_final else _OPEN) + _checked(data),
-              place=round(ttl_s * 1000) if ttl_s else _FOREVER_MS, from_now=True)
+              position=round(ttl_s * 1000) if ttl_s else _FOREVER_MS, from_now=True)
 
     def change(version: int) -> Change:
         return Change([put], [Expect(CELERY_RESULT, key, version)], notify=[topic_of(key)])
 
     def decide(found: Found) -> tuple[Change | None, None]:
         for entry in found.entries[0]:
-            stays = entry.data.startswith(_FINAL) and entry.place > found.now_ms
+            stays = entry.data.startswith(_FINAL) and entry.position > found.now_ms
             return None if stays else change(entry.version), None
         return change(ABSENT), None
 
@@ -81,7 +81,7 @@ def sweep_results(store: KvStore, epoch: Epoch) -> tuple[bool, bool]:
     """Delete the oldest few seconds of expired results, unread. Return whether more may be due, and any were."""
     found = store.read_entries([InList(CELERY_RESULT, limit=1, last=None)], epoch)
     for oldest in found.entries[0]:
-        last_ms = min(oldest.place + _SWEEP_MS, found.now_ms)
+        last_ms = min(oldest.position + _SWEEP_MS, found.now_ms)
         store.apply_changes([Change([Sweep(CELERY_RESULT, last=last_ms)])], epoch)
         return last_ms < found.now_ms, True
     return False, False
@@ -146,7 +146,7 @@ def delete_chord(store: KvStore, group: str) -> None:
 
 
 def _put_chord(group: str, chord: Chord) -> Put:
-    return Put(CELERY_CHORD, group, encode(chord), place=CHORD_TTL_MS, from_now=True)
+    return Put(CELERY_CHORD, group, encode(chord), position=CHORD_TTL_MS, from_now=True)
 
 
 def _chord_in(found: Found, group: str) -> tuple[Chord, Expect]:

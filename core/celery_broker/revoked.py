@@ -61,12 +61,12 @@ class Revoked:
             found = store.read_entries([InList(REVOKED, limit=_PAGE, first=first_ms)])
             (page,) = found.entries
             for entry in page:
-                if known.get(entry.id) != entry.place:
+                if known.get(entry.id) != entry.position:
                     known.pop(entry.id, None)  # keeps the oldest in front
-                    known[entry.id] = entry.place
+                    known[entry.id] = entry.position
             if len(page) < _PAGE:
                 break
-            first_ms = max(page[-1].place, first_ms + 1)
+            first_ms = max(page[-1].position, first_ms + 1)
         self._read_ms = found.now_ms
         while known and known[oldest := next(iter(known))] < found.now_ms - CELERY_REVOKED_TTL_MS:
             del known[oldest]

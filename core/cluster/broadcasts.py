@@ -67,7 +67,7 @@ def sending(message: bytes, entries: Sequence[KvEntry], now_ms: int) -> Change:
     dropped = number - MESSAGES_MAX
     while len(stretches) > 1 and _is_over(stretches, dropped, now_ms):
         dropped = max(dropped, stretches.pop(0).last)
-    writes: list[Put | Sweep] = [Put(MESSAGE, str(number), message, place=number),
+    writes: list[Put | Sweep] = [Put(MESSAGE, str(number), message, position=number),
                                  Put(KIND, SENT, encode([number, stretches]))]
     if dropped > 0:
         writes.append(Sweep(MESSAGE, last=dropped))

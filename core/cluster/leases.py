@@ -72,11 +72,11 @@ def lease_of(entry: KvEntry) -> Lease | None:
 
 def live(entry: KvEntry | None, now: Now, ttl_max_s: float = LEASE_TTL_MAX_S) -> Lease | None:
     """Return the lease if it is valid. One from another boot, over the TTL limit or from the future is not."""
-    if entry is None or entry.place <= now.ms or (lease := lease_of(entry)) is None:
+    if entry is None or entry.position <= now.ms or (lease := lease_of(entry)) is None:
         return None
     if lease.machine != now.machine or not 0.0 < lease.ttl_s <= ttl_max_s:
         return None
-    return lease if entry.place - _ms(lease.ttl_s) <= now.ms + _SLACK_MS else None
+    return lease if entry.position - _ms(lease.ttl_s) <= now.ms + _SLACK_MS else None
 
 
 def tidy(kind: str, entries: Sequence[KvEntry], now: Now) -> list[Change]:
@@ -87,7 +87,7 @@ def tidy(kind: str, entries: Sequence[KvEntry], now: Now) -> list[Change]:
 
 
 def _put(kind: str, name: str, ttl_s: float, machine: str, *what: object) -> Put:
-    return Put(kind, name, encode([float(ttl_s), machine, *what]), place=_ms(ttl_s), from_now=True)
+    return Put(kind, name, encode([float(ttl_s), machine, *what]), position=_ms(ttl_s), from_now=True)
 
 
 def _is_sound(number: int, *names: str) -> bool:
@@ -210,7 +210,7 @@ def prolongation(boot_id: str, version: int, ttl_s: float) -> Change:
 
 def put_member_expiry(boot_id: str, ttl_s: float) -> Put:
     """Return the write that renews a membership. It has no effect on a node that has left."""
-    return Put(MEMBER, boot_id, None, place=_ms(ttl_s), from_now=True)
+    return Put(MEMBER, boot_id, None, position=_ms(ttl_s), from_now=True)
 
 
 def departure(boot_id: str) -> Change:
@@ -236,9 +236,9 @@ def outlook(
     """
     held = in_force(term, now)
     alive = [entry for entry in members if live(entry, now) is not None]
-    ends = [entry.place for entry in alive if entry.id != own]
+    ends = [entry.position for entry in alive if entry.id != own]
     if term is not None and held is not None and held.owner != own:
-        ends.append(term.place)
+        ends.append(term.position)
     # Include the last number, so that the losers learn of a term that began and ended between two polls.
     seen = head.terms.last, held is not None, head.changed, count - len(members) + len(alive)
     return seen, (min(ends) - now.ms) / 1000 if ends else None
@@ -247,6 +247,6 @@ def outlook(
 def term_outlook(head: Head, term: KvEntry | None, now: Now) -> tuple[object, float]:
     """Return the same without members' expiries. No term ends unnoticed, even if notifications are lost."""
     if term is not None and in_force(term, now) is not None:
-        return (head.terms.last, head.changed), (term.place - now.ms) / 1000
+        return (head.terms.last, head.changed), (term.position - now.ms) / 1000
     # A renewal that commits late revives an expired term, and notifies nobody.
     return (head.terms.last, head.changed, _version(term)), _VACANT_S

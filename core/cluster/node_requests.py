@@ -46,7 +46,7 @@ def asking(sessions: Mapping[str, SessionId], message: Message, keys: ClusterKey
     """Return the change that sends a message to sessions, each under its own request id."""
     data = encode_message(message)
     puts = [_put(request_id, topic_of(session), data, keys) for request_id, session in sessions.items()]
-    return Change(puts, notify=[put.line for put in puts])
+    return Change(puts, notify=[put.list_name for put in puts])
 
 
 def answering(request: KvEntry, reply: Message, keys: ClusterKeys) -> Change:
@@ -60,7 +60,7 @@ def answering(request: KvEntry, reply: Message, keys: ClusterKeys) -> Change:
 
 def message_in(entry: KvEntry, keys: ClusterKeys) -> Message:
     """Decode a request or a reply. Raises CodecError."""
-    data = keys.verified(entry.data, f"{REQUEST} {entry.line} {entry.id}")
+    data = keys.verified(entry.data, f"{REQUEST} {entry.list_name} {entry.id}")
     try:
         return decode_message(data)
     except CodecError as error:

@@ -79,8 +79,8 @@ def read_statuses(store: KvStore, views: Sequence[SessionView], keys: ClusterKey
         except CodecError:  # the node is then asked by broadcast, and logs a wrong key
             continue
         if isinstance(status, NodeStatus) and status.boot_id == entry.id:
-            is_fresh = abs(found.now_ms - entry.place) < min(SUSPECT_SHARE * ttls_s[entry.id], AGE_MAX_S) * 1000
-            statuses[entry.id] = StoredStatus(status, entry.place, found.now_ms, is_fresh)
+            is_fresh = abs(found.now_ms - entry.position) < min(SUSPECT_SHARE * ttls_s[entry.id], AGE_MAX_S) * 1000
+            statuses[entry.id] = StoredStatus(status, entry.position, found.now_ms, is_fresh)
     return statuses
 
 

@@ -79,7 +79,7 @@ def prompt_in(entry: KvEntry) -> Prompt:
         case [str(question), {**details}, *_]:
             return Prompt(question, cast("dict[str, Any]", details))
         case _:
-            raise CodecError(f"a question of job {entry.line} can't be read: another program has written it")
+            raise CodecError(f"a question of job {entry.list_name} can't be read: another program has written it")
 
 
 class Asked(NamedTuple):
@@ -94,34 +94,34 @@ class Asked(NamedTuple):
 class Asking(NamedTuple):
     """A job's waits with questions, and the mailboxes at which it takes answers, its own first."""
 
-    boxes: Sequence[str] = ()
+    mailbox_ids: Sequence[str] = ()
     waits: Sequence[Asked] = ()
 
     def pack(self) -> bytes:
         """Encode it for storage; without waits, that is empty."""
-        return encode([list(self.boxes), [list(one[1:]) for one in self.waits]]) if self.waits else b""
+        return encode([list(self.mailbox_ids), [list(one[1:]) for one in self.waits]]) if self.waits else b""
 
 
 def asking_in(job_id: str, data: bytes | None) -> Asking:
     """Decode an `Asking`. It is empty if it is malformed, or is the copy that a fork has of another job's."""
     try:
-        boxes, waits, *_ = cast("list[Any]", decode(data or b""))
-        found = Asking([str(box) for box in boxes],
+        mailbox_ids, waits, *_ = cast("list[Any]", decode(data or b""))
+        found = Asking([str(mailbox_id) for mailbox_id in mailbox_ids],
                        [Asked(job_id, str(name), int(since_ms), None if until_ms is None else int(until_ms))
                         for name, since_ms, until_ms, *_ in waits])
     except (CodecError, TypeError, ValueError, OverflowError):
         return Asking()
-    return found if found.boxes[:1] == [job_id] else Asking()
+    return found if found.mailbox_ids[:1] == [job_id] else Asking()
 
 
 def index_writes(asking: Asking, tenant: str | None) -> Sequence[Put | Drop]:
     """Return the writes by which a run lists its job, or takes it off the list."""
-    job_id, data = asking.boxes[0], asking.pack()
+    job_id, data = asking.mailbox_ids[0], asking.pack()
     if not data:
         return drops(job_id)
     since_ms = min(one.since_ms for one in asking.waits)
     position = since_ms * _POSITIONS_PER_MS + crc32(job_id.encode()) % _POSITIONS_PER_MS
-    puts = [Put(DATA, _marker_id(job_id), b"", job_id), Put(APPROVAL, job_id, data, place=position)]
+    puts = [Put(DATA, _marker_id(job_id), b"", job_id), Put(APPROVAL, job_id, data, position=position)]
     return puts if tenant is None else [*puts, Put(APPROVAL, f"{job_id} tenant", data, _list_of(tenant), position)]
 
 
@@ -141,8 +141,8 @@ def _list_of(tenant: str | None) -> str:
 def index_page(store: KvStore, tenant: str | None, first: int, limit: int) -> tuple[Sequence[KvEntry], int | None]:
     """Return about `limit` index entries from a position on, oldest first, and the next page's position, if any."""
     while len(entries := store.read_entries([InList(APPROVAL, _list_of(tenant), limit + 1, first)]).entries[0]) > limit:
-        if page := [entry for entry in entries if entry.place < entries[-1].place]:
-            return page, entries[-1].place
+        if page := [entry for entry in entries if entry.position < entries[-1].position]:
+            return page, entries[-1].position
         limit *= 2
     return entries, None
 
@@ -162,19 +162,22 @@ def open_waits(store: JobStore, entries: Sequence[KvEntry]) -> list[Asked]:
     """Return the waits of these index entries that have a live job, time left, and no answer."""
     askings = [asking_in(waiter_of(entry), entry.data) for entry in _of_live_jobs(store, entries)]
     now_ms = store.store_now_ms() if askings else 0
-    waits = [(one, boxes) for boxes, each in askings for one in each if one.until_ms is None or one.until_ms > now_ms]
-    events = entries_by_id(store, EVENT, list({event_id(box, one.name) for one, boxes in waits for box in boxes}))
-    return [one for one, boxes in waits if not any(_is_answered_at(box, one, boxes, events) for box in boxes)]
+    waits = [(one, mailbox_ids) for mailbox_ids, each in askings
+             for one in each if one.until_ms is None or one.until_ms > now_ms]
+    events = entries_by_id(store, EVENT, list({event_id(mailbox_id, one.name) for one, mailbox_ids in waits
+                                               for mailbox_id in mailbox_ids}))
+    return [one for one, mailbox_ids in waits
+            if not any(_is_answered_at(mailbox_id, one, mailbox_ids, events) for mailbox_id in mailbox_ids)]
 
 
-def _is_answered_at(box: str, wait: Asked, boxes: Sequence[str], events: Mapping[str, KvEntry]) -> bool:
-    if (entry := events.get(event_id(box, wait.name))) is None:
+def _is_answered_at(mailbox_id: str, wait: Asked, mailbox_ids: Sequence[str], events: Mapping[str, KvEntry]) -> bool:
+    if (entry := events.get(event_id(mailbox_id, wait.name))) is None:
         return False
     try:
         answer = answer_in(entry)
     except CodecError:  # without the payload key
-        return box == wait.job_id
-    return answer.result is not None and not Receiver(wait.job_id, boxes).other_owner(answer)
+        return mailbox_id == wait.job_id
+    return answer.result is not None and not Receiver(wait.job_id, mailbox_ids).other_owner(answer)
 
 
 def sweep(store: JobStore, epoch: Epoch, first: int) -> tuple[int, bool]:

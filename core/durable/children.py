@@ -38,14 +38,14 @@ class Link(NamedTuple):
 
     Attributes:
         name: The name that the parent gave it. Empty, like the fields below, if the entry can't be decrypted.
-        boxes: The ancestors whose events the child receives, topmost first, each after its workflow.
+        mailbox_ids: The ancestors whose events the child receives, topmost first, each after its workflow.
         last_step: The step whose result is the child's result.
     """
 
     child: str
     parent: str
     name: str = ""
-    boxes: Sequence[str] = ()
+    mailbox_ids: Sequence[str] = ()
     last_step: str = ""
 
 
@@ -56,9 +56,9 @@ def only_job_of(child: str) -> str:
 
 def put_link(link: Link) -> Put:
     """Return the write that stores a link."""
-    too_far = list(dict.fromkeys(map(flow_of, link.boxes)))[1 : 1 - ANCESTORS_MAX]
-    boxes = [box for box in link.boxes if flow_of(box) not in too_far]
-    return Put(DATA, _PREFIX + link.child, encode([link.name, boxes, link.last_step]), link.parent, _POSITION)
+    too_far = list(dict.fromkeys(map(flow_of, link.mailbox_ids)))[1 : 1 - ANCESTORS_MAX]
+    mailbox_ids = [mailbox_id for mailbox_id in link.mailbox_ids if flow_of(mailbox_id) not in too_far]
+    return Put(DATA, _PREFIX + link.child, encode([link.name, mailbox_ids, link.last_step]), link.parent, _POSITION)
 
 
 def parents_of(store: KvStore, job_ids: Iterable[str]) -> dict[str, Link]:
@@ -90,15 +90,15 @@ def ask_links(job_id: str, limit: int) -> InList:
 
 
 def _link_in(entry: KvEntry) -> Link:
-    link = Link(entry.id.removeprefix(_PREFIX), entry.line)
+    link = Link(entry.id.removeprefix(_PREFIX), entry.list_name)
     try:
         found: Any = decode(entry.data)
     except CodecError:
         return link
     match found:
-        case [str(name), list(), str(last_step), *_] if all(isinstance(box, str) for box in found[1]):
-            boxes = dict.fromkeys([*found[1][: 2 * ANCESTORS_MAX], link.parent])
-            return link._replace(name=name, boxes=tuple(boxes), last_step=last_step)
+        case [str(name), list(), str(last_step), *_] if all(isinstance(mailbox_id, str) for mailbox_id in found[1]):
+            mailbox_ids = dict.fromkeys([*found[1][: 2 * ANCESTORS_MAX], link.parent])
+            return link._replace(name=name, mailbox_ids=tuple(mailbox_ids), last_step=last_step)
         case _:
             return link
 
@@ -115,12 +115,12 @@ def ancestors_of(store: KvStore, job_id: str) -> list[str]:
 
 def check_keys_of_ancestors(store: JobStore, job_id: str, jobs: Sequence[NewJob]) -> None:
     """Raise PermanentError if one of the jobs that a job starts needs a turn that an ancestor has."""
-    keys = {serial_key(job.gate) for job in jobs} - {None}
+    keys = {serial_key(job.key_spec) for job in jobs} - {None}
     ids = ancestors_of(store, job_id) if keys else []
     records = {job.id: job for job in store.records(ids)} if ids else {}
     for ancestor in map(records.get, ids):
         if ancestor is None or ancestor.state not in LIVE:  # nobody above it waits for these jobs
             return
-        if (key := serial_key(ancestor.gate)) in keys:
+        if (key := serial_key(ancestor.key_spec)) in keys:
             raise PermanentError(f"a job with the serial key {key!r} would never get the turn, which its ancestor "
                                  f"{ancestor.id} keeps while it waits: call its code there, or push it without waiting")

@@ -52,19 +52,19 @@ def drop_dependent(one: Dependent) -> Drop:
 
 def dependents_in(entries: Sequence[KvEntry]) -> list[Dependent]:
     """Return the dependents among a saga's entries. Raises CodecError."""
-    found = {one.flow: one for one in (_dependent_in(entry) for entry in entries if entry.place <= _FIRST_POSITION)}
+    found = {one.flow: one for one in (_dependent_in(entry) for entry in entries if entry.position <= _FIRST_POSITION)}
     for entry in entries:
-        if entry.place == 0 and entry.id != mark_id(entry.line, Mark.REFUSED):
+        if entry.position == 0 and entry.id != mark_id(entry.list_name, Mark.REFUSED):
             if not isinstance(flow := decode(entry.data), str):
-                raise CodecError(f"a child of job {entry.line} can't be read: another program has written it")
-            found.setdefault(flow, Dependent(flow, entry.line, Role.BOUND))
+                raise CodecError(f"a child of job {entry.list_name} can't be read: another program has written it")
+            found.setdefault(flow, Dependent(flow, entry.list_name, Role.BOUND))
     return list(found.values())
 
 
 def _dependent_in(entry: KvEntry) -> Dependent:
-    rest, undoes = divmod(_FIRST_POSITION - entry.place, 2)
+    rest, undoes = divmod(_FIRST_POSITION - entry.position, 2)
     number, role = divmod(rest, _ROLES)
-    return Dependent(entry.id[1:], entry.line, Role(role), number, bool(undoes))
+    return Dependent(entry.id[1:], entry.list_name, Role(role), number, bool(undoes))
 
 
 def dependents_among(store: KvStore, flows: Iterable[str]) -> dict[str, Dependent]:
@@ -91,13 +91,13 @@ def drop_mark(job_id: str, mark: Mark) -> Drop:
 
 def marks_in(entries: Sequence[KvEntry]) -> set[Mark]:
     """Return the marks among a saga's entries."""
-    return {mark for entry in entries if entry.place in (_MARK_POSITION, 0)
-            for mark in Mark if entry.id == mark_id(entry.line, mark)}
+    return {mark for entry in entries if entry.position in (_MARK_POSITION, 0)
+            for mark in Mark if entry.id == mark_id(entry.list_name, mark)}
 
 
 def marked(store: KvStore, job_ids: Iterable[str], mark: Mark) -> set[str]:
     """Return those of these jobs that have a mark. Without any, the store is not called."""
-    return {entry.line for entry in _entries(store, UNDO, [mark_id(job_id, mark) for job_id in job_ids])}
+    return {entry.list_name for entry in _entries(store, UNDO, [mark_id(job_id, mark) for job_id in job_ids])}
 
 
 def _entries(store: KvStore, kind: str, ids: Sequence[str]) -> list[KvEntry]:

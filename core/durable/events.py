@@ -1,6 +1,6 @@
 """Events and the jobs that wait for them, as three kinds of entries. `docs/internals/durable.md` has the rules.
 
-Each job and each workflow has a mailbox (`box`) under its own id.
+Each job and each workflow has a mailbox (`mailbox_id`) under its own id.
 
 | kind | id | list | position | data |
 |---|---|---|---|---|
@@ -19,7 +19,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from callboard.core.codec import decode, encode
-from callboard.core.durable.memory import TAKE
+from callboard.core.durable.history_format import TAKE
 from callboard.core.durable.steps import step_name
 from callboard.core.errors import CodecError, InvalidArgument, NotFound
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_result
@@ -60,7 +60,7 @@ class EventStore(Protocol):
 class Joining(Protocol):
     """A store that can join the caller's transaction."""
 
-    def claim_within(self, puts: Sequence[Put], connection: object, *, rings: str) -> bool:
+    def claim_within(self, puts: Sequence[Put], connection: object, *, topic: str) -> bool:
         """Write the entries unless the first one exists. Return True if they were written."""
         ...
 
@@ -100,14 +100,14 @@ class Awaited(NamedTuple):
     Attributes:
         name: The name of the sleep, event or child.
         until_ms: The deadline, or None.
-        box: The event's mailbox, the child's id, or else the job's own id.
+        mailbox_id: The event's mailbox, the child's id, or else the job's own id.
     """
 
     what: WaitKind
     name: str
     since_ms: int
     until_ms: int | None
-    box: str
+    mailbox_id: str
 
     @property
     def stored(self) -> tuple[int, str]:
@@ -178,35 +178,35 @@ class Answer(NamedTuple):
         return default if self.result is None else decode_result(self.result)
 
 
-class Call(NamedTuple):
+class WakeRequest(NamedTuple):
     """A request to the leader to wake a mailbox's waiters. `name` is the event's, or empty if the owner has ended."""
 
-    box: str
+    mailbox_id: str
     name: str
     tries: int = 0
 
 
-def event_id(box: str, name: str) -> str:
+def event_id(mailbox_id: str, name: str) -> str:
     """Return an event's entry id. The name is hashed, since it may have any length and characters."""
-    return f"{box} {sha256(name.encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"
+    return f"{mailbox_id} {sha256(name.encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"
 
 
-def put_answer(box: str, event: Answer) -> Put:
+def put_answer(mailbox_id: str, event: Answer) -> Put:
     """Return the write of an event. One without a time gets the store's."""
     fields = [event.name, event.result, event.of_child, event.addressee, event.taker, event.reserved, *event.reply]
     data = encode(fields, max_bytes=_EVENT_MAX_BYTES, what=f"the event {event.name!r}", flat=True)
-    return Put(EVENT, event_id(box, event.name), data, box, event.at_ms, from_now=not event.at_ms)
+    return Put(EVENT, event_id(mailbox_id, event.name), data, mailbox_id, event.at_ms, from_now=not event.at_ms)
 
 
-def answer(box: str, event: Answer) -> Change:
+def answer(mailbox_id: str, event: Answer) -> Change:
     """Return the change that writes an event or a timeout unless one exists, and requests a wake-up."""
-    put = put_answer(box, event)
-    return Change([put, put_call(Call(box, event.name))], [Expect(EVENT, put.id, ABSENT)], notify=[TOPIC])
+    put = put_answer(mailbox_id, event)
+    return Change([put, put_call(WakeRequest(mailbox_id, event.name))], [Expect(EVENT, put.id, ABSENT)], notify=[TOPIC])
 
 
-def put_call(call: Call, after_ms: int = 0) -> Put:
+def put_call(call: WakeRequest, after_ms: int = 0) -> Put:
     """Return the write of a wake-up request."""
-    return Put(WAKES, event_id(call.box, call.name), encode(list(call)), place=after_ms, from_now=True)
+    return Put(WAKES, event_id(call.mailbox_id, call.name), encode(list(call)), position=after_ms, from_now=True)
 
 
 def awaits_id(job_id: str, number: int) -> str:
@@ -222,7 +222,7 @@ def waiter_of(entry: KvEntry) -> str:
 def put_awaits(job_id: str, awaited: Awaited, number: int = 0, count: int = 1) -> Put:
     """Return the write that records one of a job's `count` waits."""
     data = encode([*awaited.stored, awaited.since_ms, count])
-    return Put(AWAITS, awaits_id(job_id, number), data, awaited.box,
+    return Put(AWAITS, awaits_id(job_id, number), data, awaited.mailbox_id,
                _NO_DEADLINE if awaited.until_ms is None else awaited.until_ms)
 
 
@@ -231,11 +231,11 @@ def answer_in(entry: KvEntry) -> Answer:
     match decode(entry.data, max_bytes=_EVENT_MAX_BYTES):
         case [str(name), bytes() | None as result, bool(of_child), str() | None as to, str(taker), bool(reserved),
               *more]:
-            return Answer(name, entry.place, result, of_child, to, taker, reserved, reply_in(more))
+            return Answer(name, entry.position, result, of_child, to, taker, reserved, reply_in(more))
         case [str(name), bytes() | None as result, *more]:
-            return Answer(name, entry.place, result, more[:1] == [True], None)
+            return Answer(name, entry.position, result, more[:1] == [True], None)
         case _:
-            raise CodecError(f"an event of job {entry.line} can't be read: another program has written it")
+            raise CodecError(f"an event of job {entry.list_name} can't be read: another program has written it")
 
 
 def awaited_in(entry: KvEntry) -> Awaited | None:
@@ -243,16 +243,16 @@ def awaited_in(entry: KvEntry) -> Awaited | None:
     match _plain(entry):
         case [int(what), str(name), int(since_ms), *_] if what in set(WaitKind):
             return Awaited(WaitKind.MESSAGE if name.startswith(TAKE) else WaitKind(what), name.removeprefix(TAKE),
-                           since_ms, None if entry.place >= _NO_DEADLINE else entry.place, entry.line)
+                           since_ms, None if entry.position >= _NO_DEADLINE else entry.position, entry.list_name)
         case _:
             return None
 
 
-def call_in(entry: KvEntry) -> Call | None:
+def call_in(entry: KvEntry) -> WakeRequest | None:
     """Decode a `wakes` entry, or return None if it is unreadable."""
     match _plain(entry):
-        case [str(box), str(name), int(tries), *_] if box:
-            return Call(box, name, tries)
+        case [str(mailbox_id), str(name), int(tries), *_] if mailbox_id:
+            return WakeRequest(mailbox_id, name, tries)
         case _:
             return None
 
@@ -269,9 +269,9 @@ def awaited_by(store: KvStore, job_ids: Sequence[str]) -> dict[str, Awaited]:
     return _awaited(*store.read_entries([ByIds(AWAITS, job_ids)]).entries)
 
 
-def awaited_at(store: KvStore, box: str, limit: int) -> dict[str, Awaited]:
+def awaited_at(store: KvStore, mailbox_id: str, limit: int) -> dict[str, Awaited]:
     """Return the waits on a mailbox by job id, nearest deadline first."""
-    return _awaited(*store.read_entries([InList(AWAITS, box, limit)]).entries)
+    return _awaited(*store.read_entries([InList(AWAITS, mailbox_id, limit)]).entries)
 
 
 def all_awaited_by(store: KvStore, job_ids: Sequence[str], limit: int) -> dict[str, list[Awaited]]:
@@ -291,9 +291,10 @@ def all_awaited_by(store: KvStore, job_ids: Sequence[str], limit: int) -> dict[s
     return found
 
 
-def is_awaited(store: KvStore, box: str, name: str, now_ms: int) -> bool:
+def is_awaited(store: KvStore, mailbox_id: str, name: str, now_ms: int) -> bool:
     """Return True if a job waits for this event, and its deadline has not passed."""
-    return any(_is_for(entry, name) for entry in store.read_entries([InList(AWAITS, box, first=now_ms + 1)]).entries[0])
+    return any(_is_for(entry, name)
+               for entry in store.read_entries([InList(AWAITS, mailbox_id, first=now_ms + 1)]).entries[0])
 
 
 def _is_for(entry: KvEntry, name: str) -> bool:
@@ -327,8 +328,8 @@ def read_question(store: KvStore, job_id: str, name: str) -> Question:
     found = store.read_entries([ByIds(EVENT, list({event_id(job_id, name), event_id(flow, name)})),
                                 InList(AWAITS, flow, last=None), InList(AWAITS, job_id, _WAITERS_READ)])
     stored, overdue, waiting = found.entries
-    entries = {entry.line: entry for entry in stored}
-    waiters = {waiter_of(one) for one in waiting if one.place > found.now_ms and _is_for(one, name)}
+    entries = {entry.list_name: entry for entry in stored}
+    waiters = {waiter_of(one) for one in waiting if one.position > found.now_ms and _is_for(one, name)}
     is_answered = job_id in entries
     if flow in entries and not is_answered:
         shared = answer_in(entries[flow])
@@ -355,16 +356,16 @@ def send(store: KvStore, job_id: str, name: str, value: object, connection: obje
         if state not in LIVE and reach is Reach.EXCLUSIVE:
             raise _nobody(job_id, name, state)
     job_id = flow if state is None else job_id  # the id of a step with several jobs
-    has_own_box = job_id != flow and state in LIVE and reach is not Reach.WORKFLOW
+    has_own_mailbox = job_id != flow and state in LIVE and reach is not Reach.WORKFLOW
     question = read_question(store, job_id, name)
     event = event._replace(taker=job_id if job_id in question.waiters else "")
     if question.is_shared_free and not question.is_answered and not (
-            has_own_box and (reach is Reach.EXCLUSIVE or question.overdue)):
+            has_own_mailbox and (reach is Reach.EXCLUSIVE or question.overdue)):
         shared = event._replace(addressee=job_id, reserved=reach is Reach.RESERVED) if job_id != flow else event
         if _send_shared(store, flow, shared, question, connection):
             return True
-        question = read_question(store, job_id, name) if has_own_box else question
-    return has_own_box and not question.is_answered and _send_own(store, job_id, event, question, connection)
+        question = read_question(store, job_id, name) if has_own_mailbox else question
+    return has_own_mailbox and not question.is_answered and _send_own(store, job_id, event, question, connection)
 
 
 def _state_of(store: KvStore, job_id: str, connection: object) -> JobState | None:
@@ -374,12 +375,12 @@ def _state_of(store: KvStore, job_id: str, connection: object) -> JobState | Non
     return state
 
 
-def _send_shared(store: KvStore, box: str, event: Answer, question: Question, connection: object) -> bool:
+def _send_shared(store: KvStore, mailbox_id: str, event: Answer, question: Question, connection: object) -> bool:
     """Write to the mailbox of a workflow, or of a job outside any."""
-    late = min((job_id for job_id in question.overdue if flow_of(job_id) == box), default="")
-    if late or (question.overdue and not is_awaited(store, box, event.name, question.now_ms)):
+    late = min((job_id for job_id in question.overdue if flow_of(job_id) == mailbox_id), default="")
+    if late or (question.overdue and not is_awaited(store, mailbox_id, event.name, question.now_ms)):
         event = Answer(event.name, 0, None, of_child=not late, taker=late)
-    change = answer(box, event)
+    change = answer(mailbox_id, event)
     if event.addressee:
         unanswered = Expect(EVENT, event_id(event.addressee, event.name), ABSENT)
         change = change._replace(expects=[*change.expects, unanswered])
@@ -395,7 +396,7 @@ def _send_own(store: KvStore, job_id: str, event: Answer, question: Question, co
         event = Answer(event.name, 0, None, of_child=True)
     change = answer(job_id, event)
     if not question.waiters and awaited_by(store, [job_id]):  # version 1.0 let it wait at the workflow's mailbox only
-        change = change._replace(writes=[*change.writes, put_call(Call(flow_of(job_id), event.name))])
+        change = change._replace(writes=[*change.writes, put_call(WakeRequest(flow_of(job_id), event.name))])
     return _write(store, change, connection) and event.result is not None
 
 
@@ -403,7 +404,7 @@ def _write(store: KvStore, change: Change, connection: object) -> bool:
     if connection is None:
         return store.apply_changes([change], durable=True).done[0]
     puts = [one for one in change.writes if isinstance(one, Put)]
-    return cast("Joining", store).claim_within(puts, connection, rings=TOPIC)
+    return cast("Joining", store).claim_within(puts, connection, topic=TOPIC)
 
 
 def send_and_wake(entry: KvEntry, name: str, value: object, now_ms: int, reply: Reply = NO_REPLY) -> Change | None:
@@ -413,7 +414,8 @@ def send_and_wake(entry: KvEntry, name: str, value: object, now_ms: int, reply: 
     """
     job_id = entry.id
     match _plain(entry):
-        case [WaitKind.EVENT, awaited, _, 1] if awaited == name and entry.line == job_id and entry.place > now_ms:
+        case [WaitKind.EVENT, awaited, _,
+              1] if awaited == name and entry.list_name == job_id and entry.position > now_ms:
             sent = answer(job_id, new_event(name, value, reply)._replace(taker=job_id))
             return Change([sent.writes[0], Drop(AWAITS, job_id), put_saga(job_id, SAGA_CHECK_MS)],
                           [*sent.expects, Expect(AWAITS, job_id, entry.version)],
@@ -422,13 +424,13 @@ def send_and_wake(entry: KvEntry, name: str, value: object, now_ms: int, reply: 
             return None
 
 
-def _nobody(box: str, name: str, state: JobState | None) -> NotFound:
+def _nobody(mailbox_id: str, name: str, state: JobState | None) -> NotFound:
     if state in (None, JobState.FORGOTTEN):
-        return NotFound(f"no job has the id {box!r}, so nobody gets the event {name!r}: it was never pushed here, or "
-                        "was pruned, purged or forgotten", box)
+        return NotFound(f"no job has the id {mailbox_id!r}, so nobody gets the event {name!r}: it was never pushed "
+                        "here, or was pruned, purged or forgotten", mailbox_id)
     how = {JobState.COMPLETED: "has completed", JobState.CANCELLED: "was cancelled"}.get(
         state, "has failed permanently (after `callboard failed retry` it takes events again)")
-    return NotFound(f"job {box} {how}, so nobody gets the event {name!r}", box)
+    return NotFound(f"job {mailbox_id} {how}, so nobody gets the event {name!r}", mailbox_id)
 
 
 # Which of the events in a job's mailboxes answers its wait. `docs/internals/durable.md` has the rules.
@@ -436,16 +438,16 @@ class Receiver(NamedTuple):
     """A job that waits for an event.
 
     Attributes:
-        boxes: Its own mailbox, its ancestors' and its workflow's.
+        mailbox_ids: Its own mailbox, its ancestors' and its workflow's.
     """
 
     job_id: str
-    boxes: Sequence[str]
+    mailbox_ids: Sequence[str]
     strict: bool = False
 
     def other_owner(self, answer: Answer) -> str:
         """Return the other job that has taken this event or is to get it, or an empty string."""
-        if answer.addressee and answer.addressee not in self.boxes:
+        if answer.addressee and answer.addressee not in self.mailbox_ids:
             return answer.addressee
         return "" if answer.taker == self.job_id else answer.taker
 
@@ -458,16 +460,16 @@ class Receiver(NamedTuple):
     def choose(self, answers: Mapping[str, Answer], until_ms: int | None) -> str | None:
         """Return the mailbox whose entry ends the wait, or None."""
         near = self.job_id, flow_of(self.job_id)
-        for box in near:
-            if (one := answers.get(box)) is None or one.of_child:
+        for mailbox_id in near:
+            if (one := answers.get(mailbox_id)) is None or one.of_child:
                 continue
             # An earlier version has left no record of who took its entry: a replay must find it again.
             if not self.strict or one.is_legacy or not self.other_owner(one):
-                return box
-        sent = [(bool(self.other_owner(one)), one.at_ms, number, box)
-                for number, (box, one) in enumerate(answers.items())
-                if box not in near and one.result is not None and (until_ms is None or one.at_ms <= until_ms)]
-        return next((box for is_used, _, _, box in sorted(sent) if not (is_used and self.strict)), None)
+                return mailbox_id
+        sent = [(bool(self.other_owner(one)), one.at_ms, number, mailbox_id)
+                for number, (mailbox_id, one) in enumerate(answers.items())
+                if mailbox_id not in near and one.result is not None and (until_ms is None or one.at_ms <= until_ms)]
+        return next((mailbox_id for is_used, _, _, mailbox_id in sorted(sent) if not (is_used and self.strict)), None)
 
     def reuse_warning(self, answer: Answer) -> str:
         """Return the warning for an answer that has an `other_owner`."""

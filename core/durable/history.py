@@ -1,12 +1,12 @@
-"""Typed access to a job's durable history. `memory.py` has the keys, their meaning and the pages."""
+"""Typed access to a job's durable history. `history_format.py` has the keys, their meaning and the pages."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Generic, Literal, NamedTuple, TypeVar
 
-from callboard.core.durable import memory
+from callboard.core.durable import history_format
 from callboard.core.durable.attempt_records import AttemptRecord, attempt_in
-from callboard.core.durable.memory import Begun, Tries, begun_of, numbers_of, pack_numbers, tries_of
+from callboard.core.durable.history_format import Begun, Tries, begun_of, numbers_of, pack_numbers, tries_of
 from callboard.core.durable.steps import ADDED
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ _BEGUN: Final = _Codec[Begun | None](lambda data: begun_of(data) if data else No
                                      lambda begun: begun.pack() if begun else b"")
 _ATTEMPT: Final = _Codec[AttemptRecord | None](lambda data: attempt_in(data) if data else None,
                                                lambda record: record.pack() if record else b"")
-_PREFIXES: Final = {"step": "", **{primitive: prefix for prefix, primitive in memory.PRIMITIVES.items()}}
+_PREFIXES: Final = {"step": "", **{primitive: prefix for prefix, primitive in history_format.PRIMITIVES.items()}}
 
 
 class Entries(Generic[T]):
@@ -82,39 +82,39 @@ class _Field(Generic[T]):
 class History:
     """A job's history, with a field for each kind of entry. A run's subclass can also write."""
 
-    done_at = _Field(memory.DONE_AT, _BEGUN)
-    attempts = _Field(memory.ATTEMPT, _ATTEMPT)
-    tries = _Field(memory.TRIES, _Codec[Tries](tries_of, Tries.pack))
-    failures = _Field(memory.FAILED, _BYTES)
-    arguments = _Field(memory.ARGUMENTS, _BYTES)
-    order = _Field(memory.ORDER, _PAIR)
-    deadlines_ms = _Field(memory.DEADLINE, _COUNT)
-    pushed = _Field(memory.PUSHED, _BEGUN)
-    seen_alive = _Field(memory.LIVE, _PAIR)
-    discarded = _Field(memory.DISCARDED, _TEXT)
-    registered = _Field(memory.REGISTERED, _BYTES)
-    missed = _Field(memory.MISSED, _BYTES)
-    asked = _Field(memory.ASKED, _BYTES)
-    replies = _Field(memory.REPLY, _BYTES)
-    published = _Field(memory.PUBLISHED, _BYTES)
-    emitted = _Field(memory.EMITTED, _PAIR)
+    done_at = _Field(history_format.DONE_AT, _BEGUN)
+    attempts = _Field(history_format.ATTEMPT, _ATTEMPT)
+    tries = _Field(history_format.TRIES, _Codec[Tries](tries_of, Tries.pack))
+    failures = _Field(history_format.FAILED, _BYTES)
+    arguments = _Field(history_format.ARGUMENTS, _BYTES)
+    order = _Field(history_format.ORDER, _PAIR)
+    deadlines_ms = _Field(history_format.DEADLINE, _COUNT)
+    pushed = _Field(history_format.PUSHED, _BEGUN)
+    seen_alive = _Field(history_format.LIVE, _PAIR)
+    discarded = _Field(history_format.DISCARDED, _TEXT)
+    registered = _Field(history_format.REGISTERED, _BYTES)
+    missed = _Field(history_format.MISSED, _BYTES)
+    asked = _Field(history_format.ASKED, _BYTES)
+    replies = _Field(history_format.REPLY, _BYTES)
+    published = _Field(history_format.PUBLISHED, _BYTES)
+    emitted = _Field(history_format.EMITTED, _PAIR)
     added = _Field(ADDED, _BYTES)
-    warnings = _Field(memory.WARNING, _TEXT)
-    prompts = _Field(memory.PROMPT, _BYTES)
-    effects = _Field(memory.EFFECTS, _BYTES)
-    retracted = _Field(memory.RETRACTED, _BYTES)
+    warnings = _Field(history_format.WARNING, _TEXT)
+    prompts = _Field(history_format.PROMPT, _BYTES)
+    effects = _Field(history_format.EFFECTS, _BYTES)
+    retracted = _Field(history_format.RETRACTED, _BYTES)
 
-    calls = _Field(memory.CALLS, _COUNT)
-    delivered = _Field(memory.DELIVERED, _COUNT)
-    awaited = _Field(memory.AWAITED, _COUNT)
-    forgiven = _Field(memory.FORGIVEN, _COUNT)
-    tracebacks = _Field(memory.TRACEBACKS, _COUNT)
-    last_wait = _Field(memory.LAST_WAIT, _TEXT)
-    first_id = _Field(memory.FIRST_ID, _TEXT)
-    chat_turn = _Field(memory.CHAT_TURN, _TEXT)
-    asking = _Field(memory.ASKING, _BYTES)
-    cleanup = _Field(memory.CLEANUP, _BYTES)
-    was_refused = _Field(memory.WAS_REFUSED, _BYTES)
+    calls = _Field(history_format.CALLS, _COUNT)
+    delivered = _Field(history_format.DELIVERED, _COUNT)
+    awaited = _Field(history_format.AWAITED, _COUNT)
+    forgiven = _Field(history_format.FORGIVEN, _COUNT)
+    tracebacks = _Field(history_format.TRACEBACKS, _COUNT)
+    last_wait = _Field(history_format.LAST_WAIT, _TEXT)
+    first_id = _Field(history_format.FIRST_ID, _TEXT)
+    chat_turn = _Field(history_format.CHAT_TURN, _TEXT)
+    asking = _Field(history_format.ASKING, _BYTES)
+    cleanup = _Field(history_format.CLEANUP, _BYTES)
+    was_refused = _Field(history_format.WAS_REFUSED, _BYTES)
 
     def __init__(self, stored: Mapping[str, bytes]) -> None:
         """Read from these entries."""

@@ -1,6 +1,6 @@
 """The stored inbox of a job or a serial key. `docs/internals/inbox.md` has the rules.
 
-Its entries are in one list, the `box`: the job's id, or a digest of the key, which its readers' ids contain.
+Its entries are in one list, the `inbox_id`: the job's id, or a digest of the key, which its readers' ids contain.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.durable.children import only_job_of
-from callboard.core.durable.events import Call, put_call
-from callboard.core.durable.memory import TAKE
+from callboard.core.durable.events import WakeRequest, put_call
+from callboard.core.durable.history_format import TAKE
 from callboard.core.errors import CodecError
 from callboard.core.kv.kinds import INBOX, MAIL
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, NUMBER_MAX, ByIds, Change, Drop, Expect, InList, Put, Sweep
-from callboard.core.limits.wait_lists import about_of, is_of_tenant
+from callboard.core.limits.wait_lists import is_of_tenant, spec_of
 from callboard.core.records import JobState
 from callboard.core.scheduling.stored_cron import job_data, job_in
 from callboard.core.storage.ids import CHILD
@@ -73,26 +73,26 @@ class Waiter(NamedTuple):
 
     def request(self) -> Put:
         """Return the write of its wake-up request."""
-        return put_call(Call(self.job_id, TAKE + self.name))
+        return put_call(WakeRequest(self.job_id, TAKE + self.name))
 
 
 def _digest(text: str) -> str:
     return sha256(text.encode(errors="surrogatepass")).hexdigest()[:24]
 
 
-def box_of_key(key: str) -> str:
-    """Return the box of a serial key."""
+def inbox_id_of_key(key: str) -> str:
+    """Return the inbox id of a serial key."""
     return _OF_KEY + _digest(key)
 
 
-def box_in(job_id: str) -> str:
-    """Return the box that an id names. Anyone may choose an id, so only `box_of` entitles its job to that."""
+def inbox_id_in(job_id: str) -> str:
+    """Return the inbox id that an id names. Anyone may choose an id, so only `inbox_id_of` entitles its job to that."""
     return _OF_KEY + found[1] if (found := _READER_ID.fullmatch(job_id)) else job_id
 
 
-def box_of(job_id: str, key: str | None) -> str:
-    """Return the box from which a job with this serial key takes."""
-    return box if key and (box := box_of_key(key)) == box_in(job_id) else job_id
+def inbox_id_of(job_id: str, key: str | None) -> str:
+    """Return the inbox id from which a job with this serial key takes."""
+    return inbox_id if key and (inbox_id := inbox_id_of_key(key)) == inbox_id_in(job_id) else job_id
 
 
 def addressee(store: JobStore, job_id: str) -> str:
@@ -100,26 +100,26 @@ def addressee(store: JobStore, job_id: str) -> str:
     return only if job_id.startswith(CHILD) and store.job_states([only := only_job_of(job_id)]) else job_id
 
 
-def reader_id(box: str, seed: str) -> str:
-    """Return the id of a reader of a key's box."""
-    return f"{READER}{box.removeprefix(_OF_KEY)}.{_digest(seed)[:16]}"
+def reader_id(inbox_id: str, seed: str) -> str:
+    """Return the id of a reader of a key's inbox id."""
+    return f"{READER}{inbox_id.removeprefix(_OF_KEY)}.{_digest(seed)[:16]}"
 
 
-def ask_messages(box: str, limit: int) -> InList:
+def ask_messages(inbox_id: str, limit: int) -> InList:
     """Return the query for the oldest messages."""
-    return InList(MAIL, box, limit, last=_JOB_POSITION - 1)
+    return InList(MAIL, inbox_id, limit, last=_JOB_POSITION - 1)
 
 
 def posted_ms(message: KvEntry) -> int:
-    """Return the time of a message's post, which follows the box in its id."""
-    digits = message.id.removeprefix(f"{message.line} ").partition(" ")[0]
+    """Return the time of a message's post, which follows the inbox id in its id."""
+    digits = message.id.removeprefix(f"{message.list_name} ").partition(" ")[0]
     return int(digits) if digits.isdecimal() else 0
 
 
-def put_job(box: str, job: NewJob | None) -> Put:
+def put_job(inbox_id: str, job: NewJob | None) -> Put:
     """Return the write of the next reader. Without one, the entry only shows who has the payload key."""
     fields = job and job_data(replace(job, id=""))
-    return Put(MAIL, box, encode(fields, max_bytes=_JOB_MAX_BYTES, flat=True), box, _JOB_POSITION)
+    return Put(MAIL, inbox_id, encode(fields, max_bytes=_JOB_MAX_BYTES, flat=True), inbox_id, _JOB_POSITION)
 
 
 def stored_job(entries: Sequence[KvEntry]) -> NewJob:
@@ -137,16 +137,16 @@ def _fields(entry: KvEntry) -> Any:
 
 
 class Inbox:
-    """The `inbox` entries of a box, as they were read.
+    """The `inbox` entries of a inbox id, as they were read.
 
     Attributes:
         posted: The number of messages ever posted, which is the sum of its shards.
         floor: A number of messages that are known to be taken.
     """
 
-    def __init__(self, box: str, entries: Sequence[KvEntry] = ()) -> None:
+    def __init__(self, inbox_id: str, entries: Sequence[KvEntry] = ()) -> None:
         """Decode the entries."""
-        self.box, self.waiter_id, self.is_of_key = box, f"{box} waiter", box.startswith(_OF_KEY)
+        self.inbox_id, self.waiter_id, self.is_of_key = inbox_id, f"{inbox_id} waiter", inbox_id.startswith(_OF_KEY)
         self.versions = {entry.id: entry.version for entry in entries if entry.id != self.waiter_id}
         self.head: Head | None = None
         self.waiter: Waiter | None = None
@@ -166,7 +166,7 @@ class Inbox:
     @property
     def topic(self) -> str:
         """The topic of its posts, which it shares with others so that their number is bounded."""
-        return f"inbox-{_digest(self.box)[:2]}"
+        return f"inbox-{_digest(self.inbox_id)[:2]}"
 
     def unchanged(self, *ids: str) -> list[Expect]:
         """Return the conditions that these entries are as they were read."""
@@ -174,33 +174,33 @@ class Inbox:
 
     def put(self, entry_id: str, fields: Sequence[object] | None = None) -> Put:
         """Return the write of an entry. Without fields it only gets a new version, so that posts in flight retry."""
-        return Put(INBOX, entry_id, None if fields is None else encode(list(fields)), self.box)
+        return Put(INBOX, entry_id, None if fields is None else encode(list(fields)), self.inbox_id)
 
     def _put_head(self, head: Head) -> list[Put | Drop]:
-        listed = Put(INBOX, BY_QUEUE + self.box, head.key_spec, BY_QUEUE + about_of(head.key_spec).queue,
-                     int(_digest(self.box)[:12], 16))
-        return [self.put(self.box, head), *[listed] * self.is_of_key]
+        listed = Put(INBOX, BY_QUEUE + self.inbox_id, head.key_spec, BY_QUEUE + spec_of(head.key_spec).queue,
+                     int(_digest(self.inbox_id)[:12], 16))
+        return [self.put(self.inbox_id, head), *[listed] * self.is_of_key]
 
     def lock(self) -> Change:
         """Return a change that locks the head and all shards in the senders' order, and holds if there are none."""
         return Change(expects=[Expect(INBOX, one, ABSENT)
-                               for one in (self.box, *(f"{self.box} {shard}" for shard in range(SHARDS)))])
+                               for one in (self.inbox_id, *(f"{self.inbox_id} {shard}" for shard in range(SHARDS)))])
 
     def open(self, job_id: str, successor: NewJob | None, nonce: str) -> Change:
         """Return the change that makes an existing job the reader. `successor` is its copy, if it reads for a key."""
-        head = self._put_head(Head(job_id, (successor.gate or b"") if successor else b"", nonce))
-        return Change(head if self.head else [*head, put_job(self.box, successor)], self.unchanged(self.box),
+        head = self._put_head(Head(job_id, (successor.key_spec or b"") if successor else b"", nonce))
+        return Change(head if self.head else [*head, put_job(self.inbox_id, successor)], self.unchanged(self.inbox_id),
                       owner=job_id)
 
     def post(self, message_id: str, data: bytes, shard: int, *, is_retry: bool = False) -> tuple[Change, Waiter | None]:
         """Return the change that appends a message, and the job that it wakes."""
-        number, own, waiter = self.posted + 1, f"{self.box} {shard}", self.waiter
-        others = [] if own in self.versions else [self.box]
+        number, own, waiter = self.posted + 1, f"{self.inbox_id} {shard}", self.waiter
+        others = [] if own in self.versions else [self.inbox_id]
         missing = NUMBER_MAX if waiter is None else waiter.wake_at - number
         woken = waiter if missing <= SHARDS * is_retry or self.head is None else None
         if woken is None and missing <= SHARDS:  # else posts in flight may reach the count unnoticed
             others = list(self.versions.keys() - {own})
-        writes: list[Put | Drop] = [Put(MAIL, message_id, data, self.box, number), *map(self.put, others),
+        writes: list[Put | Drop] = [Put(MAIL, message_id, data, self.inbox_id, number), *map(self.put, others),
                                     self.put(own, [self.counts.get(own, 0) + 1, self.floor])]
         if woken is not None:
             writes += [woken.request(), Drop(INBOX, self.waiter_id)]
@@ -216,46 +216,47 @@ class Inbox:
         idle = last.idle + 1 if last.first_message == first_message and not self.continues(state) else 0
         if idle > 0:
             job = replace(job, delay_s=max(job.delay_s, min(2.0 ** min(idle - 1, 20), _DELAY_MAX_S)))
-        writes = self._put_head(Head(job.id, job.gate or b"", first_message, idle))
+        writes = self._put_head(Head(job.id, job.key_spec or b"", first_message, idle))
         if self.waiter is not None and self.waiter.job_id == last.reader:
             writes.append(Drop(INBOX, self.waiter_id))
-        return Change(writes, self.unchanged(self.box), jobs=[job])
+        return Change(writes, self.unchanged(self.inbox_id), jobs=[job])
 
     def close(self) -> Change:
         """Return the change that deletes the inbox, unless a message has come. A retried reader opens it again."""
         waiter, reader = self.waiter, self.head and self.head.reader
         wake = [waiter.request()] if waiter is not None and waiter.job_id != reader else []
-        return Change([Sweep(INBOX, self.box), Sweep(MAIL, self.box), Drop(INBOX, BY_QUEUE + self.box), *wake],
-                      self.unchanged(self.box, *self.versions))
+        return Change([Sweep(INBOX, self.inbox_id), Sweep(MAIL, self.inbox_id), Drop(INBOX, BY_QUEUE + self.inbox_id),
+                       *wake],
+                      self.unchanged(self.inbox_id, *self.versions))
 
 
 def key_inboxes(store: KvStore) -> Iterator[tuple[str, Head]]:
-    """Yield the box and the head of each key's inbox, some perhaps twice."""
-    return ((entry.line, head) for page in scan(store, INBOX, IDS_MAX) for entry in page
-            if (head := Inbox(entry.line, [entry]).head) is not None and head.key_spec)
+    """Yield the inbox id and the head of each key's inbox, some perhaps twice."""
+    return ((entry.list_name, head) for page in scan(store, INBOX, IDS_MAX) for entry in page
+            if (head := Inbox(entry.list_name, [entry]).head) is not None and head.key_spec)
 
 
-def clear(store: KvStore, box: str) -> bool:
+def clear(store: KvStore, inbox_id: str) -> bool:
     """Delete an inbox's messages, and return False if it does not exist. The rest goes when its reader has ended."""
-    sweep = Change([Sweep(MAIL, box, _JOB_POSITION - 1)])
-    return not store.apply_changes([Inbox(box).lock(), sweep], durable=True).done[0]
+    sweep = Change([Sweep(MAIL, inbox_id, _JOB_POSITION - 1)])
+    return not store.apply_changes([Inbox(inbox_id).lock(), sweep], durable=True).done[0]
 
 
-def delete(store: KvStore, box: str) -> None:
+def delete(store: KvStore, inbox_id: str) -> None:
     """Delete an inbox whose reader is being erased."""
-    store.apply_changes([Inbox(box).lock(), Change(Inbox(box).close().writes)])
+    store.apply_changes([Inbox(inbox_id).lock(), Change(Inbox(inbox_id).close().writes)])
 
 
 def purge(store: KvStore, queue: str, tenant: str | None) -> None:
     """Delete the messages for the readers in a queue, or for a tenant's. Otherwise they would start new readers."""
     first = 0
     while page := store.read_entries([InList(INBOX, BY_QUEUE + queue, IDS_MAX, first)]).entries[0]:
-        first = page[-1].place + 1
+        first = page[-1].position + 1
         if sweeps := [Sweep(MAIL, one.id.removeprefix(BY_QUEUE), _JOB_POSITION - 1) for one in page
                       if tenant is None or is_of_tenant(one.data, tenant)]:
             store.apply_changes([Change(sweeps)])
 
 
-def ask_job(box: str) -> ByIds:
+def ask_job(inbox_id: str) -> ByIds:
     """Return the query for what `put_job` wrote."""
-    return ByIds(MAIL, [box])
+    return ByIds(MAIL, [inbox_id])

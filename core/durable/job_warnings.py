@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
-from callboard.core.durable.memory import CLEANUP, WARNING
+from callboard.core.durable.history_format import CLEANUP, WARNING
 from callboard.core.errors import CodecError
-from callboard.core.execution.run_entries import read_memory
+from callboard.core.execution.run_entries import load_history
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ByIds, Put
 from callboard.core.records import JobState
@@ -93,11 +93,11 @@ def read_warnings(store: KvStore, jobs: Sequence[JobRecord]) -> dict[str, tuple[
     by_id = {job.id: job for job in jobs}
     flags = [flag for part in in_parts(list(by_id))
              for flag in store.read_entries([ByIds(DATA, [_PREFIX + job_id for job_id in part])]).entries[0]]
-    return {flag.line: _read(store, by_id[flag.line]) for flag in flags if flag.line in by_id}
+    return {flag.list_name: _read(store, by_id[flag.list_name]) for flag in flags if flag.list_name in by_id}
 
 
 def _read(store: KvStore, job: JobRecord) -> tuple[JobWarning, ...]:
     try:
-        return warnings_in(read_memory(store, job.id), job)
+        return warnings_in(load_history(store, job.id), job)
     except CodecError as error:
         return (JobWarning("unreadable", "", f"the job has warnings that can't be read: {error.message}"),)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.checks import text
 from callboard.core.codec import decode, encode
-from callboard.core.durable.memory import PUBLISHED
+from callboard.core.durable.history_format import PUBLISHED
 from callboard.core.errors import CodecError
 from callboard.core.execution.result import decode_result
 from callboard.core.kv.kinds import DATA
@@ -49,15 +49,15 @@ def put_value(job_id: str, name: str, data: bytes, now_ms: int) -> Put:
     return Put(DATA, _entry_id(job_id, history_entry(name)), encode([name, data], flat=True), job_id, _LAST - now_ms)
 
 
-def put_publisher(box: str, name: str, reader: str) -> Put:
+def put_publisher(inbox_id: str, name: str, reader: str) -> Put:
     """Return the write that makes a reader the last one of its key to have published a name."""
-    return Put(DATA, _entry_id(box, history_entry(name)), b"", reader, _FIRST - 1)
+    return Put(DATA, _entry_id(inbox_id, history_entry(name)), b"", reader, _FIRST - 1)
 
 
-def last_publisher(store: KvStore, box: str, name: str) -> str | None:
+def last_publisher(store: KvStore, inbox_id: str, name: str) -> str | None:
     """Return the id of that reader, unless it is gone."""
-    (entries,) = store.read_entries([ByIds(DATA, [_entry_id(box, history_entry(name))])]).entries
-    return entries[0].line if entries else None
+    (entries,) = store.read_entries([ByIds(DATA, [_entry_id(inbox_id, history_entry(name))])]).entries
+    return entries[0].list_name if entries else None
 
 
 def drop_values(job_id: str, history: Iterable[str]) -> list[Drop]:
@@ -85,4 +85,4 @@ def _value_in(entry: KvEntry) -> tuple[str, Any]:
         case [str(name), bytes(data), *_]:
             return name, decode_result(data)
         case _:
-            raise CodecError(f"a value of job {entry.line} can't be read: another program has written it")
+            raise CodecError(f"a value of job {entry.list_name} can't be read: another program has written it")

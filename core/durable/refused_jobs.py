@@ -55,7 +55,7 @@ def count_refused(store: JobStore, entries: Sequence[KvEntry]) -> RefusedJobs:
     ancestors = _live_ancestors(store, [entry.id for entry in failed])
     keys = {entry.data.decode(errors="replace") for entry in failed if entry.data}
     if ancestors:
-        keys.update(key for job in store.records(ancestors[-_KEYS_MAX:]) if (key := serial_key(job.gate)))
+        keys.update(key for job in store.records(ancestors[-_KEYS_MAX:]) if (key := serial_key(job.key_spec)))
     followers = _followers(store, sorted(keys))
     is_cut = len(entries) == ASK_REFUSED.limit
     is_partial = is_cut or followers.at_least or len(ancestors) > _KEYS_MAX

@@ -13,11 +13,11 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from callboard.core.body import as_fork, is_fork, read_body
-from callboard.core.durable import approvals, memory, streams
+from callboard.core.durable import approvals, history_format, streams
 from callboard.core.durable.children import children_among, only_job_of, parent_of
 from callboard.core.durable.events import answer_in, awaits_id, event_id, put_answer
+from callboard.core.durable.history_format import begun_of, numbers_of, whole, with_entries
 from callboard.core.durable.job_warnings import JobWarning, put_warned
-from callboard.core.durable.memory import begun_of, numbers_of, whole, with_entries
 from callboard.core.durable.published import drop_values
 from callboard.core.durable.rewind import named, open_children, rewind
 from callboard.core.durable.steps import ADDED, OURS, pack_steps, steps_of
@@ -26,7 +26,7 @@ from callboard.core.execution import large_results
 from callboard.core.execution.result import reference_in
 from callboard.core.execution.run_entries import (
     SAGA_CHECK_MS,
-    memory_in,
+    history_in,
     page_id,
     put_saga,
     put_steps,
@@ -118,7 +118,7 @@ class StoredJob:
         steps, self.events, sagas, refusals, data = found.entries
         self.steps, self.data = {one.id: one for one in steps}, {one.id: one for one in data}
         self.is_saga, self.is_refused = bool(sagas), bool(refusals)
-        self.pages = memory_in(job.id, steps)
+        self.pages = history_in(job.id, steps)
         last = page_id(job.id, len(self.pages) - 1)
         self.page = Expect(STEP, last, self.steps[last].version if last in self.steps else ABSENT)
         self.commits = {one.id: steps_of(one.data) for one in steps if one.id.startswith(f"{job.id} tx ")}
@@ -190,7 +190,7 @@ def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -
     if not history and is_fork(job.body):
         raise _refused(action, job.id, "it is a fork whose steps were never copied, so all of them would run again: "
                                        "fork the original job")
-    if step is not None and memory.CARRIED + step in history:
+    if step is not None and history_format.CARRIED + step in history:
         raise _refused(action, job.id, f"{step!r} keeps its messages from before a fork or rerun, and so has no place "
                                        "among the steps: name the step after it")
     children = open_children(history)
@@ -204,7 +204,8 @@ def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -
     if named(history, ADDED) != named(rewound.history, ADDED):
         raise _refused(action, job.id, "it has added jobs to its workflow since that step: rerun what it has added")
     rewound.history[_RESTARTED + digest_of(step, label)] = b"+"
-    replaced = [begun_of(data).child for name, data in named(history, memory.CHILD).items() if name in rewound.again]
+    replaced = [begun_of(data).child
+                for name, data in named(history, history_format.CHILD).items() if name in rewound.again]
     return Restart(stored, rewound, _warnings(action, rewound), _failed_below(stored.store, replaced))
 
 
@@ -213,7 +214,7 @@ def _warnings(action: Action, rewound: Rewound) -> list[JobWarning]:
         f"{name!r} was cancelled and waits again, so it may get a newer message before those that later takes keep"))
         for name in rewound.overtaking[:1]]
     if action == "fork":
-        nested = dict.fromkeys(key.partition(" ")[2] for key in named(rewound.history, memory.REGISTERED))
+        nested = dict.fromkeys(key.partition(" ")[2] for key in named(rewound.history, history_format.REGISTERED))
         warnings += [JobWarning("compensation_not_copied", name, (
             f"the compensation {name!r} was registered within a step, and the fork has it only if that step runs "
             "again: should the fork fail, undo that work yourself")) for name in nested]
@@ -262,7 +263,8 @@ def rerun(restart: Restart) -> None:
     commits = tuple(entry_id for entry_id, result in stored.commits.items() if result.keys() - history.keys())
     drops = [*(Drop(STEP, page_id(job_id, number)) for number in range(len(pages), len(stored.pages))),
              *(Drop(STEP, entry_id) for entry_id in stored.steps if entry_id.startswith(commits)),  # with their locks
-             *(Drop(AWAITS, awaits_id(job_id, n)) for n in range(numbers_of(history.get(memory.AWAITED))[0] or 1)),
+             *(Drop(AWAITS, awaits_id(job_id, n))
+               for n in range(numbers_of(history.get(history_format.AWAITED))[0] or 1)),
              *_drop_events(restart), *approvals.drops(job_id), *drop_values(job_id, stored.history),
              Drop(PROGRESS, job_id)]
     change = wake._replace(
@@ -277,10 +279,11 @@ def rerun(restart: Restart) -> None:
 
 def _wake(job: JobRecord, now_ms: int) -> Change:
     """Return a change that lets the job run, and fails if a node has it. A job that is due keeps its position."""
-    if job.state is JobState.DELAYED or job.line == ADMIT_LATER:
+    if job.state is JobState.DELAYED or job.list_name == ADMIT_LATER:
         return due_now(job, now_ms)
     if job.state is JobState.WAITING:
-        return Change(moves=[Move(job.id, Event.REQUEUE, needed=True, leaves=job.line, line=job.line, place=job.place)])
+        return Change(moves=[Move(job.id, Event.REQUEUE, needed=True, leaves=job.list_name, list_name=job.list_name,
+                                  position=job.position)])
     event = Event.OPERATOR_RETRY if job.state is JobState.FAILED else Event.REWIND
     return Change(moves=[Move(job.id, event, needed=True)])
 
@@ -288,15 +291,16 @@ def _wake(job: JobRecord, now_ms: int) -> Change:
 def _drop_events(restart: Restart) -> list[Drop]:
     """Delete the answers to the waits that start again, and those that were given to children that do."""
     stored, history, job_id = restart.stored, restart.rewound.history, restart.stored.job.id
-    kept = named(history, memory.EVENT)
-    names = named(stored.history, memory.EVENT).keys() - kept.keys()
-    names |= named(stored.history, memory.ASKED).keys() - named(history, memory.ASKED).keys()
-    if named(stored.history, memory.CHILD).keys() - named(history, memory.CHILD).keys():
+    kept = named(history, history_format.EVENT)
+    names = named(stored.history, history_format.EVENT).keys() - kept.keys()
+    names |= named(stored.history, history_format.ASKED).keys() - named(history, history_format.ASKED).keys()
+    if named(stored.history, history_format.CHILD).keys() - named(history, history_format.CHILD).keys():
         names |= {one.name for one in map(answer_in, stored.events) if one.taker not in ("", job_id)} - kept.keys()
     ids = [event_id(job_id, name) for name in names]
     if is_member(job_id):  # it would take the same answers again from its workflow and its ancestors
         link = parent_of(stored.store, job_id)
-        shared = [event_id(box, name) for box in (flow_of(job_id), *(link.boxes if link else ())) for name in names]
+        shared = [event_id(mailbox_id, name) for mailbox_id in (flow_of(job_id), *(link.mailbox_ids if link else ()))
+                  for name in names]
         ids += [one.id for part in in_parts(shared)
                 for one in stored.store.read_entries([ByIds(EVENT, part)]).entries[0]
                 if answer_in(one).taker in ("", job_id)]
@@ -354,7 +358,7 @@ def job_like(job: JobRecord) -> NewJob:
     return NewJob("", job.name, job.queue, as_fork(job.body), job.priority, max_attempts=options.max_attempts,
                   timeout_s=options.timeout_s, backoff=options.backoff, unique=job.unique, unique_until=until,
                   has_failed_hook=options.has_failed_hook, at_most_once=options.at_most_once,
-                  result_ttl_s=options.result_ttl_ms / 1000, gate=job.gate)
+                  result_ttl_s=options.result_ttl_ms / 1000, gate=job.key_spec)
 
 
 def _release(restart: Restart, fork_id: str, is_new: Sequence[Expect]) -> list[Change]:
@@ -363,15 +367,15 @@ def _release(restart: Restart, fork_id: str, is_new: Sequence[Expect]) -> list[C
     if store.read_entries([ByIds(SAGA, [fork_id])]).entries[0]:
         raise _refused("fork", job_id, f"an earlier job with the id {fork_id} is still being undone: choose another id")
     history = {entry: data for entry, data in restart.rewound.history.items()  # its replay registers compensations
-               if not entry.startswith((memory.UNDO, memory.REGISTERED, memory.FORGIVEN))}
-    history.setdefault(memory.FIRST_ID, job_id.encode())
+               if not entry.startswith((history_format.UNDO, history_format.REGISTERED, history_format.FORGIVEN))}
+    history.setdefault(history_format.FIRST_ID, job_id.encode())
     history |= {warning.key: warning.message.encode() for warning in restart.warnings}
     for name, data in history.items():
         if not name.startswith(OURS) and reference_in(data) is not None:
             history[name] = large_results.store_large(store, (fork_id, None), large_results.whole(store, data), name)
     writes = [*_put_history(fork_id, history), *_copy_events(restart.stored.events, history, fork_id),
-              *approvals.copy_questions(store, job_id, fork_id, named(history, memory.ASKED)),
-              *[put_warned(fork_id)] * bool(named(history, memory.WARNING)),
+              *approvals.copy_questions(store, job_id, fork_id, named(history, history_format.ASKED)),
+              *[put_warned(fork_id)] * bool(named(history, history_format.WARNING)),
               Put(DATA, _ORIGINAL + fork_id, job_id.encode(), fork_id)]
     return [Change(writes, is_new, moves=[Move(fork_id, Event.BEGIN, needed=True)], owner=fork_id),
             Change([Put(DATA, _FORK + job_id, fork_id.encode(), job_id)], is_new, owner=job_id)]
@@ -379,4 +383,4 @@ def _release(restart: Restart, fork_id: str, is_new: Sequence[Expect]) -> list[C
 
 def _copy_events(events: Sequence[KvEntry], history: Mapping[str, bytes], fork_id: str) -> list[Put]:
     return [put_answer(fork_id, answer._replace(taker=fork_id)) for answer in map(answer_in, events)
-            if memory.EVENT + answer.name in history and not answer.of_child]
+            if history_format.EVENT + answer.name in history and not answer.of_child]

@@ -5,21 +5,22 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.checks import did_you_mean
-from callboard.core.durable import memory
-from callboard.core.durable.memory import begun_of, numbers_of, pack_numbers
+from callboard.core.durable import history_format
+from callboard.core.durable.history_format import begun_of, numbers_of, pack_numbers
 from callboard.core.durable.steps import ADDED, OURS
 from callboard.core.errors import NotFound
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
-_WAITS: Final = (memory.SLEEP, memory.EVENT, memory.UNDO)
+_WAITS: Final = (history_format.SLEEP, history_format.EVENT, history_format.UNDO)
 """Calls that store no result, and so count from their start."""
-_STARTS: Final = (memory.CHILD, memory.FIRST, memory.TAKE)
-_ATTEMPTS: Final = (memory.TRIES, memory.ATTEMPT)
-_NUMBERED: Final = (memory.FAILED, memory.ARGUMENTS, memory.ORDER, memory.REGISTERED, memory.WARNING, *_ATTEMPTS)
+_STARTS: Final = (history_format.CHILD, history_format.FIRST, history_format.TAKE)
+_ATTEMPTS: Final = (history_format.TRIES, history_format.ATTEMPT)
+_NUMBERED: Final = (history_format.FAILED, history_format.ARGUMENTS, history_format.ORDER, history_format.REGISTERED,
+                    history_format.WARNING, *_ATTEMPTS)
 """The prefixes that have one more word before the call's name."""
-_RESET: Final = (memory.CALLS, memory.LAST_WAIT, memory.TRACEBACKS, memory.ASKING)
+_RESET: Final = (history_format.CALLS, history_format.LAST_WAIT, history_format.TRACEBACKS, history_format.ASKING)
 _TIMEOUT: Final = "timeout "
 
 
@@ -48,15 +49,17 @@ def rewind(job_id: str, history: Mapping[str, bytes], step: str | None, lost: Co
         NotFound: The job has not reached the step.
         CodecError: An entry can't be read.
     """
-    calls = _Calls({entry: data for entry, data in history.items() if data and not entry.startswith(memory.PUBLISHED)})
+    calls = _Calls({entry: data
+                    for entry, data in history.items() if data and not entry.startswith(history_format.PUBLISHED)})
     if step is not None and step not in calls.first:
         raise NotFound(f"job {job_id} has not reached a step {step!r}{did_you_mean(step, calls.first)}", job_id)
     cut = _Cut(calls, step, lost)
     kept = {entry: data for entry, data in calls.history.items() if cut.keeps(entry)}
-    if orders := [numbers_of(data)[1] for entry, data in kept.items() if entry.startswith(memory.ORDER)]:
-        kept[memory.CALLS] = pack_numbers(max(orders))
-    kept |= {memory.CARRIED + name: b"+" for name in cut.carried}
-    names = [name for name in sorted(calls.first, key=calls.first.__getitem__) if memory.UNDO + name not in history]
+    if orders := [numbers_of(data)[1] for entry, data in kept.items() if entry.startswith(history_format.ORDER)]:
+        kept[history_format.CALLS] = pack_numbers(max(orders))
+    kept |= {history_format.CARRIED + name: b"+" for name in cut.carried}
+    names = [name
+             for name in sorted(calls.first, key=calls.first.__getitem__) if history_format.UNDO + name not in history]
     return Rewound(kept, tuple(name for name in names if name in cut.kept),
                    tuple(name for name in names if name in cut.again),
                    tuple(name for name in calls.takes if name in cut.again))
@@ -70,7 +73,7 @@ def named(history: Mapping[str, bytes], prefix: str) -> dict[str, bytes]:
 def open_children(history: Mapping[str, bytes]) -> dict[str, str]:
     """Return the ids of the children whose outcome the job has not stored, by name. Raises CodecError."""
     calls = _Calls({entry: data for entry, data in history.items() if data})
-    return {name: begun_of(data).child for name, data in named(history, memory.CHILD).items()
+    return {name: begun_of(data).child for name, data in named(history, history_format.CHILD).items()
             if calls.races.get(name, name) not in calls.ended}
 
 
@@ -98,18 +101,18 @@ class _Calls:
         self.history = history
         self.positions = {entry: position for position, entry in enumerate(history)}
         ends = [(_call_of(entry), position) for entry, position in self.positions.items()
-                if not entry.startswith(OURS) or entry.startswith(memory.FAILED)]
+                if not entry.startswith(OURS) or entry.startswith(history_format.FAILED)]
         attempts, starts = self._earliest(_ATTEMPTS), self._earliest((*_WAITS, *_STARTS))
         self.first = attempts | starts | dict(reversed(ends))
         self.last = attempts | starts | dict(ends)
         self.ended = {name for name, _ in ends}
         self.unfinished = attempts.keys() - starts.keys() - self.ended
-        self.takes = list(named(history, memory.TAKE))
-        while self.takes and (self.takes[-1] not in history or memory.MISSED + self.takes[-1] in history):
+        self.takes = list(named(history, history_format.TAKE))
+        while self.takes and (self.takes[-1] not in history or history_format.MISSED + self.takes[-1] in history):
             self.takes.pop()
         self.races: dict[str, str] = {}
-        children, events = named(history, memory.CHILD), named(history, memory.EVENT)
-        for race, begun in named(history, memory.FIRST).items():
+        children, events = named(history, history_format.CHILD), named(history, history_format.EVENT)
+        for race, begun in named(history, history_format.FIRST).items():
             parts = [name for name in children if name.startswith(f"{race}/") and name not in self.ended]
             parts += [name for name in events
                       if starts[race] < starts[name] < self.last[race] and events[name] == begun]
@@ -128,44 +131,46 @@ class _Cut:
         self._step = step = step and calls.races.get(step, step)
         self._position = len(history) if step is None else calls.first[step]
         self._order = 0 if step is None else self._order_of(step)
-        done_at = None if step is None or memory.CALLS not in history else history.get(memory.DONE_AT + step)
+        done_at = (None if step is None or history_format.CALLS not in history
+                   else history.get(history_format.DONE_AT + step))
         self._done_ms = None if done_at is None else begun_of(done_at).since_ms
         self.again = {name for name in calls.first if name in lost or self._is_later(calls.races.get(name, name))}
         self.carried = [name for name in calls.takes if name in self.again and name in history]
         self.again.difference_update(self.carried)
         self.kept = calls.first.keys() - self.again - calls.unfinished
-        self._repeats_race = any(memory.FIRST + name in history for name in self.again)
+        self._repeats_race = any(history_format.FIRST + name in history for name in self.again)
 
     def _order_of(self, name: str) -> int:
         """Return a call's rank among concurrent outcomes; 0 if it has none."""
-        return numbers_of(self._calls.history.get(f"{memory.ORDER}0 {name}"))[0]
+        return numbers_of(self._calls.history.get(f"{history_format.ORDER}0 {name}"))[0]
 
     def _is_later(self, name: str) -> bool:
         if self._order and (order := self._order_of(name)) and name not in self._calls.ended:
             return order >= self._order
-        sleep = self._calls.history.get(memory.SLEEP + name)
+        sleep = self._calls.history.get(history_format.SLEEP + name)
         # A timer that lost against the step is over by now, and would win at once.
         is_loser = sleep is not None and self._done_ms is not None and (begun_of(sleep).until_ms or 0) > self._done_ms
         return is_loser or self._calls.last[name] >= self._position
 
     def _is_before(self, entry: str) -> bool:
         """Return True if the entry exists, and precedes the cut. An order is stored later than its outcome."""
-        if self._order and entry.startswith(memory.ORDER):
+        if self._order and entry.startswith(history_format.ORDER):
             return 0 < numbers_of(self._calls.history.get(entry))[0] < self._order
         return self._calls.positions.get(entry, self._position) < self._position
 
     def keeps(self, entry: str) -> bool:
         """Return True if an entry remains. One that is about no call does."""
         name, key = _call_of(entry), entry.partition(" ")[2]
-        if entry.startswith((memory.ORDER + _TIMEOUT, memory.DEADLINE)):
-            return self._step is None or self._is_before(memory.ORDER + key)
-        if entry.startswith(memory.PROMPT):
+        if entry.startswith((history_format.ORDER + _TIMEOUT, history_format.DEADLINE)):
+            return self._step is None or self._is_before(history_format.ORDER + key)
+        if entry.startswith(history_format.PROMPT):
             return any(one.startswith(f"{name} ") for one in self.kept)
-        if entry.startswith(memory.ASKED) and name not in self._calls.first:  # by a `wait_first` that it has not won
+        # By a `wait_first` that it has not won.
+        if entry.startswith(history_format.ASKED) and name not in self._calls.first:
             return not self._repeats_race
-        if entry.startswith((memory.FAILED, ADDED)):
+        if entry.startswith((history_format.FAILED, ADDED)):
             return self._is_before(entry)
-        if entry in _RESET or (entry.startswith(memory.ORDER) and not self._is_before(entry)):
+        if entry in _RESET or (entry.startswith(history_format.ORDER) and not self._is_before(entry)):
             return False
-        has_kept_error = entry.startswith(_NUMBERED) and self._is_before(memory.FAILED + key)
+        has_kept_error = entry.startswith(_NUMBERED) and self._is_before(history_format.FAILED + key)
         return has_kept_error or name in self.kept or name not in self._calls.first

@@ -67,7 +67,8 @@ def undo_in(entry: KvEntry) -> NewJob:
     try:
         return job_in(found)
     except (TypeError, LookupError, ValueError) as error:
-        raise CodecError(f"a compensation of job {entry.line} can't be read: another program has written it") from error
+        raise CodecError(f"a compensation of job {entry.list_name} can't be read: "
+                         "another program has written it") from error
 
 
 def record_returns(store: KvStore, jobs: Iterable[TakenJob]) -> None:
@@ -96,7 +97,7 @@ def waiting_for_turns(store: JobStore, job_ids: Sequence[str]) -> dict[str, str]
     found: dict[str, str] = {}
     for _ in range(DEPTH_MAX):
         jobs = [job for part in in_parts(job_ids) for job in store.records(part)]
-        found |= {job.id: key for job in jobs if job.state is JobState.WAITING and (key := serial_key(job.gate))}
+        found |= {job.id: key for job in jobs if job.state is JobState.WAITING and (key := serial_key(job.key_spec))}
         flows = [link.child for job in jobs if is_asleep(job) for link in children_of(store, job.id, AWAITED_MAX)]
         job_ids = [step.job_id(row.flow, index) for part in in_parts(flows) for row in store.flows(part)
                    for step in plan_of(row).steps for index in step.positions(At.OPEN)]
@@ -113,7 +114,7 @@ def next_check_ms(job: JobRecord, now_ms: int) -> int:
     if job.state in HELD:
         return max(_SOON_MS, min(quiet_ms, SAGA_CHECK_MS))
     # An execution that fails before its first step notifies nobody, so also check when the job is due.
-    due_ms = job.place if job.state is JobState.WAITING else job.due_ms
+    due_ms = job.position if job.state is JobState.WAITING else job.due_ms
     instants = [abs(at_ms - now_ms) for at_ms in (due_ms, job.expires_ms) if at_ms]
     if is_asleep(job):
         return max(_SOON_MS, min(instants, default=PARKED_MS))
@@ -142,7 +143,7 @@ def workflow_of(flow_id: str, compensations: Sequence[NewJob]) -> list[NewJob]:
 def undone_by(store: KvStore, job_ids: Sequence[str]) -> dict[str, str]:
     """Return the compensating workflow of each of these jobs that has one; an empty id if it can't be decrypted."""
     (entries,) = store.read_entries([ByIds(DATA, [undone_id(job_id) for job_id in job_ids])]).entries
-    return {entry.line: entry.data.decode() if entry.data.isascii() else "" for entry in entries}
+    return {entry.list_name: entry.data.decode() if entry.data.isascii() else "" for entry in entries}
 
 
 def check_now(store: KvStore, job_ids: Sequence[str], epoch: Epoch | None = None) -> None:
@@ -160,7 +161,7 @@ def checks_now(store: KvStore, job_ids: Sequence[str]) -> list[Change]:
 def check_parked(store: JobStore, epoch: Epoch, cursor: Cursor | None) -> Cursor | None:
     """Have the next few parked sagas checked unless they are still asleep, and return where to continue."""
     found = store.read_entries([Scan(SAGA, _PARKED_MAX, cursor)])
-    if parked := [entry.id for entry in found.entries[0] if entry.place > found.now_ms + _WAITING_MS]:
+    if parked := [entry.id for entry in found.entries[0] if entry.position > found.now_ms + _WAITING_MS]:
         asleep = {job.id for job in store.records(parked) if is_asleep(job)}
         check_now(store, [job_id for job_id in parked if job_id not in asleep], epoch)
     return found.cursor
@@ -185,7 +186,7 @@ def has_waiting_compensations(store: JobStore, queue: str, tenant: str | None) -
     """Return True if compensations are among the newest waiting jobs of a queue, or of a tenant there."""
     if not any(one.delayed or one.ready for one in store.counts([queue])):
         return False
-    return any(is_compensation(job.id, job.name) and (tenant is None or is_of_tenant(job.gate, tenant))
+    return any(is_compensation(job.id, job.name) and (tenant is None or is_of_tenant(job.key_spec, tenant))
                for state in (JobState.WAITING, JobState.READY, JobState.DELAYED)
                for job in store.jobs(state, queue, COMPENSATIONS_MAX))
 
@@ -221,7 +222,7 @@ def read_due(store: JobStore, epoch: Epoch) -> tuple[list[Saga], int]:
     ids = [entry.id for entry in found.entries[0]]
     # Jobs after their entries, so that a retried job is never undone. Pages last, so that a new job is recognised.
     jobs = {job.id: job for job in store.records(ids)}
-    pages, undone, marked = ({entry.line: entry.version for entry in entries} for entries in store.read_entries([
+    pages, undone, marked = ({entry.list_name: entry.version for entry in entries} for entries in store.read_entries([
         ByIds(STEP, ids), ByIds(DATA, [undone_id(job_id) for job_id in ids]),
         ByIds(UNDO, [mark_id(job_id, mark) for job_id in ids for mark in (Mark.DISCARDS, Mark.REFUSED)])]).entries)
     idle, active = list[Saga](), list[Saga]()
@@ -254,7 +255,7 @@ def _with_families(store: JobStore, sagas: Sequence[Saga]) -> list[Saga]:
         parent = parents.get(flow_of(job_id))
         facts = saga.facts._replace(
             marks=marks_in(entries), dependents=states[job_id],
-            has_compensations=any(entry.place > 0 for entry in entries),
+            has_compensations=any(entry.position > 0 for entry in entries),
             has_parent=parent is not None and parent.is_cancelled_by_owner and not saga.is_replaced)
         found.append(saga._replace(facts=facts, parent=parent.owner if parent else "", error=errors.get(job_id)))
     return _with_workflows(store, found)

@@ -34,12 +34,12 @@ def is_asleep(job: JobRecord) -> bool:
     """Return True if the job's last execution ended in a sleep, and it is still delayed, with or without limit keys."""
     if not job.history or (job.history[-1].end, job.history[-1].token) != (Event.SLEEP.value, job.token):
         return False  # a run that completed it is not in its history, and a workflow's job may run again after that
-    return job.state is JobState.DELAYED or (job.state is JobState.WAITING and job.line == ADMIT_LATER)
+    return job.state is JobState.DELAYED or (job.state is JobState.WAITING and job.list_name == ADMIT_LATER)
 
 
 def wakes_ms(job: JobRecord) -> int | None:
     """Return a sleeping job's latest wake time, or None if it has no deadline."""
-    at_ms = job.due_ms if job.state is JobState.DELAYED else job.place
+    at_ms = job.due_ms if job.state is JobState.DELAYED else job.position
     return None if at_ms - job.history[-1].ended_ms >= _ENDLESS_MS else at_ms
 
 
@@ -88,20 +88,20 @@ class Sleeper(NamedTuple):
             return f"the event {awaited.name}"
         if awaited.what is WaitKind.MESSAGE:
             return f"messages ({awaited.name!r})"
-        if awaited.what is WaitKind.JOB and awaited.box == self.job.id:
+        if awaited.what is WaitKind.JOB and awaited.mailbox_id == self.job.id:
             return f"the compensations of {awaited.name}"
         if awaited.what is WaitKind.JOB:
-            progress = self.progress.get(awaited.box)
+            progress = self.progress.get(awaited.mailbox_id)
             return f"its run {awaited.name!r}" + (f" ({progress})" if progress else "")
         if awaited.name in self.attempts:
             return f"attempt {self.attempts[awaited.name] + 1:,} of its step {awaited.name!r}"
         return f"{'the end of its sleep' if len(self.waits) == 1 else 'its timer'} {awaited.name!r}"
 
 
-def send_command(box: str, name: str) -> str:
+def send_command(mailbox_id: str, name: str) -> str:
     """Return the shell command that sends an event."""
-    no_options = ["--"] if box.startswith("-") or name.startswith("-") else []
-    return shlex.join(["callboard", "send", *no_options, box, name])
+    no_options = ["--"] if mailbox_id.startswith("-") or name.startswith("-") else []
+    return shlex.join(["callboard", "send", *no_options, mailbox_id, name])
 
 
 def describe_asleep(one: Sleeper, now_ms: int, who: str = "it", *, hints: bool = True) -> tuple[str, str]:
@@ -128,18 +128,18 @@ def describe_asleep(one: Sleeper, now_ms: int, who: str = "it", *, hints: bool =
         text = f"waits for {what}, which is due in {left}{expires}"
     elif awaited.what is WaitKind.TIME:
         text = f"has slept for {since} ({awaited.name!r}), and wakes up in {left}{expires}"
-    elif awaited.what is WaitKind.JOB and awaited.box == one.job.id:
+    elif awaited.what is WaitKind.JOB and awaited.mailbox_id == one.job.id:
         text = f"has waited for {what} for {since}{expires}"
     elif awaited.what is WaitKind.MESSAGE:
         end = f", and goes on in {left} at the latest" if left else ", without a deadline"
-        hint = f"; `callboard post {shlex.quote(awaited.box)} VALUE` posts one" * hints
+        hint = f"; `callboard post {shlex.quote(awaited.mailbox_id)} VALUE` posts one" * hints
         text = f"has waited for {what} for {since}{end}{expires}{hint}"
     elif awaited.what is WaitKind.JOB:
-        hint = f"; `callboard why {shlex.quote(awaited.box)}` says what that waits for" * hints
+        hint = f"; `callboard why {shlex.quote(awaited.mailbox_id)}` says what that waits for" * hints
         text = f"has waited for {what} for {since}{expires}{hint}"
     else:
         end = f"; if none comes within {left}, it goes on without" if left else ", without a deadline"
-        hint = f"; `{send_command(awaited.box, awaited.name)}` sends it" * hints
+        hint = f"; `{send_command(awaited.mailbox_id, awaited.name)}` sends it" * hints
         text = f"has waited for {what} for {since}{end}{expires}{hint}"
     return _CODES[awaited.what], f"{who} {text}"
 
@@ -152,7 +152,8 @@ def _several(one: Sleeper, nearest: Awaited, now_ms: int, *, hints: bool) -> str
     since = span(max(0, now_ms - min(each.since_ms for each in one.waits)))
     end = ", without a deadline" if nearest.until_ms is None else (
         f"; the nearest deadline ({nearest.name!r}) is in {span(nearest.until_ms - now_ms)}")
-    sends = " or ".join(f"`{send_command(each.box, each.name)}`" for each in named if each.what is WaitKind.EVENT)
+    sends = " or ".join(f"`{send_command(each.mailbox_id, each.name)}`"
+                        for each in named if each.what is WaitKind.EVENT)
     children = f"; `callboard job {shlex.quote(one.job.id)}` lists its children" * (things[-1].what is WaitKind.JOB)
     commands = f"; {sends} sends an event" * bool(sends) + children
     return (f"has waited for {', '.join(first)}{' and ' * bool(first)}{last} for {since}{end}"

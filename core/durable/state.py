@@ -110,7 +110,7 @@ def _loaded(key: str, states: Mapping[str, KvEntry], saved: KvEntry | None) -> L
     result = None if saved is None else steps_of(saved.data).get(_RESULT, b"")
     if (state := states.get(key)) is None:
         return Loaded(key, b"", ABSENT, result, 0, owners)
-    return Loaded(key, state.data, state.version, result, state.place, owners)
+    return Loaded(key, state.data, state.version, result, state.position, owners)
 
 
 def save_change(run: tuple[str, Token], loaded: Loaded, data: bytes, result: bytes, *, is_saga: bool) -> Change:
@@ -170,7 +170,7 @@ def save_unfinished(store: KvStore, run: tuple[str, Token], loaded: Loaded, data
 
 def saved_by(store: KvStore, key: str) -> str | None:
     """Return the job that last changed a key's state, while that is retained: the entry is in that job's list."""
-    return next((entry.line for entry in store.read_entries([ByIds(DATA, [_saver_id(key)])]).entries[0]), None)
+    return next((entry.list_name for entry in store.read_entries([ByIds(DATA, [_saver_id(key)])]).entries[0]), None)
 
 
 def _saver_id(key: str) -> str:
@@ -193,7 +193,7 @@ def drops(key: str) -> list[Drop]:
 
 
 def _put(key: str, data: bytes, position: int = 0) -> Put:
-    return Put(STATE, key, data, place=position or crc32(key.encode(errors="replace")))
+    return Put(STATE, key, data, position=position or crc32(key.encode(errors="replace")))
 
 
 def read(store: KvStore, key: str) -> dict[str, Any]:
@@ -207,7 +207,7 @@ def all_states(store: KvStore, prefix: str = "") -> Iterator[KvEntry]:
     seen: set[str] = set()
     for page in scan(store, STATE, _PAGE, prefix):
         for entry in page:
-            if not entry.line and entry.id not in seen:
+            if not entry.list_name and entry.id not in seen:
                 seen.add(entry.id)
                 yield entry
 
@@ -222,5 +222,5 @@ def reseal(store: KvStore, entry: KvEntry) -> None:
     """Encrypt a state with the current payload key, unless a job has just written it. Raises CodecError."""
     decode_state(entry.id, entry.data)  # what this process can't decrypt must not be written over
     store.apply_changes([
-        Change([Put(STATE, one.id, one.data, one.line, one.place)], [Expect(STATE, one.id, one.version)])
+        Change([Put(STATE, one.id, one.data, one.list_name, one.position)], [Expect(STATE, one.id, one.version)])
         for one in (entry, *store.read_entries([ByIds(STATE, [entry.id + SUFFIX])]).entries[0])], durable=True)

@@ -47,7 +47,7 @@ def expire_states(store: JobStore, epoch: Epoch, settings: RetentionSettings, cu
     ages = [rule.state_s for rule in (*settings.queues.values(), *settings.keys.values()) if rule.state_s]
     first = _number(cursor[0].data) if cursor else 0
     interval_s = min(min(ages, default=0.0) / _PASSES_PER_AGE, _INTERVAL_MAX_S)
-    if not (ages or cursor) or (cursor and not first and abs(now_ms - cursor[0].place) < interval_s * 1000):
+    if not (ages or cursor) or (cursor and not first and abs(now_ms - cursor[0].position) < interval_s * 1000):
         return Expired()
     # Without a rule, one last pass removes all ages.
     states, seen, last = _read_page(store, first if ages else 0, with_states=bool(ages))
@@ -59,7 +59,7 @@ def expire_states(store: JobStore, epoch: Epoch, settings: RetentionSettings, cu
         name = sha256(state.id.encode(errors="surrogatepass")).hexdigest()[:32]
         version, _, since_ms = seen.pop(name, b"").partition(b" ")
         if version != b"%d" % state.version or not _number(since_ms):
-            writes.append(Put(STATE_AGE, name, b"%d %d" % (state.version, now_ms), place=state.place))
+            writes.append(Put(STATE_AGE, name, b"%d %d" % (state.version, now_ms), position=state.position))
         elif now_ms - _number(since_ms) >= age_s * 1000 and job_with_turn(store, state.id) is None:
             expired.append(Change([*drops(state.id), Drop(STATE_AGE, name)],
                                   [Expect(STATE, state.id, state.version)]))
@@ -75,12 +75,12 @@ def _read_page(store: JobStore, first: int, *, with_states: bool) -> tuple[list[
     limit = _PAGE
     while True:
         states = store.read_entries([InList(STATE, limit=limit, first=first)]).entries[0] if with_states else ()
-        last = states[-1].place - 1 if states and len(states) == limit else NUMBER_MAX
+        last = states[-1].position - 1 if states and len(states) == limit else NUMBER_MAX
         (seen,) = store.read_entries([InList(STATE_AGE, "", limit + _ORPHANS_MAX, first, last)]).entries
-        last = seen[-1].place - 1 if len(seen) == limit + _ORPHANS_MAX else last
+        last = seen[-1].position - 1 if len(seen) == limit + _ORPHANS_MAX else last
         if last >= first:
-            return ([one for one in states if one.place <= last],
-                    {one.id: one.data for one in seen if one.place <= last}, last)
+            return ([one for one in states if one.position <= last],
+                    {one.id: one.data for one in seen if one.position <= last}, last)
         limit *= 2  # a whole page has one position
 
 

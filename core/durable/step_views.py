@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.durable.agent_steps import readable_result
 from callboard.core.durable.attempt_records import attempt_in
-from callboard.core.durable.memory import DONE_AT, failed_attempts, steps_and_waits
+from callboard.core.durable.history_format import DONE_AT, failed_attempts, steps_and_waits
 from callboard.core.errors import CodecError, ResultLost
 from callboard.core.execution.result import reference_in
 from callboard.core.lifecycle import LIVE
@@ -161,13 +161,13 @@ def with_state(view: StepView, state: str) -> StepView:
     return replace(view, state=state, done=int(state == "done"), failed=int(state == "failed"))
 
 
-def history_steps(job: JobRecord, memory: Mapping[str, bytes], entries: Sequence[Entry], now_ms: int,
+def history_steps(job: JobRecord, stored: Mapping[str, bytes], entries: Sequence[Entry], now_ms: int,
                   result: Callable[[Entry], Any]) -> list[HistoryStep]:
-    """Merge a job's history into one step for each name, in the order of its memory. Raises CodecError."""
-    groups: dict[tuple[str, bool], list[Entry]] = {(one.name, False): [] for one in steps_and_waits(memory)}
+    """Merge a job's history into one step for each name, in the order of its stored entries. Raises CodecError."""
+    groups: dict[tuple[str, bool], list[Entry]] = {(one.name, False): [] for one in steps_and_waits(stored)}
     for entry in entries:
         groups.setdefault((entry.name, entry.state in {"unawaited", "shared"}), []).append(entry)
-    failures, steps = failed_attempts(memory), list[HistoryStep]()
+    failures, steps = failed_attempts(stored), list[HistoryStep]()
     for group in groups.values():
         state, entry = max(((_state(one, job, now_ms), one) for one in reversed(group)),
                            key=lambda pair: (pair[0] == "done", pair[1].error is not None))
@@ -175,8 +175,8 @@ def history_steps(job: JobRecord, memory: Mapping[str, bytes], entries: Sequence
                         failed=int(state == "failed"), _read=partial(result, entry),
                         kind=_KINDS.get(entry.what, entry.what), label=entry.name,
                         errors=(StepError(entry.attempts or 1, *entry.error),) if entry.error else ())
-        done = [attempt_in(data)] if entry.state != "unawaited" and (data := memory.get(DONE_AT + entry.name)) else []
-        if done and (large := reference_in(memory.get(entry.name, b""))):
+        done = [attempt_in(data)] if entry.state != "unawaited" and (data := stored.get(DONE_AT + entry.name)) else []
+        if done and (large := reference_in(stored.get(entry.name, b""))):
             view = replace(view, large_result_bytes=large.size_bytes)
         steps.append(HistoryStep(_with_attempts(view, [*failures.get(entry.name, ()), *done]) if entry.what == "step"
                                  else _with_wait(view, group, entry, done), entry))

@@ -16,7 +16,7 @@ from callboard.core.execution.result import encode_returned, packed_in
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 
-MEMORY_MAX_BYTES: Final = 256 << 10
+HISTORY_MAX_BYTES: Final = 256 << 10
 """The maximum size of one page of a job's durable history."""
 OURS: Final = "\0"
 """The prefix of history entries that are not step results."""
@@ -136,7 +136,7 @@ def decode_step(name: str, function: Callable[..., Any], data: bytes) -> Any:
 def pack_steps(done: Mapping[str, bytes], newest: str) -> bytes:
     """Encode a page of step results. Raises PayloadTooLarge, which names the newest step."""
     stored: Mapping[str, object] = {**done, SMALL_PAGES: True} if SMALL_PAGES in done else done
-    return encode(stored, max_bytes=MEMORY_MAX_BYTES, flat=True,
+    return encode(stored, max_bytes=HISTORY_MAX_BYTES, flat=True,
                   what=f"what the job's steps returned, with {newest!r},")
 
 
@@ -144,7 +144,7 @@ def steps_of(data: bytes | None) -> dict[str, bytes]:
     """Decode a page into each step's encoded result. Raises CodecError."""
     if data is None:
         return {}
-    found: Any = decode(data, max_bytes=MEMORY_MAX_BYTES)
+    found: Any = decode(data, max_bytes=HISTORY_MAX_BYTES)
     if found.__class__ is dict and SMALL_PAGES in found:
         found[SMALL_PAGES] = b""
     if isinstance(found, dict) and all(isinstance(name, str) and isinstance(value, bytes)

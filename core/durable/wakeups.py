@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.durable.events import Call, WaitKind, awaited_in, put_call, waiter_of
+from callboard.core.durable.events import WaitKind, WakeRequest, awaited_in, put_call, waiter_of
 from callboard.core.execution.run_entries import SAGA_CHECK_MS, put_saga
 from callboard.core.kv.kinds import AWAITS, EVENT, WAKES
 from callboard.core.kv.values import ABSENT, Change, Drop, Expect, Move, Put, Sweep
@@ -28,7 +28,7 @@ EARLY_MAX: Final = 10
 """Maximum parents to wake ahead of the change feed. Each costs a second read, which a backlog can't afford."""
 
 
-class Seen(NamedTuple):
+class WakeSnapshot(NamedTuple):
     """The store's state, read after the wake-up calls.
 
     Attributes:
@@ -40,20 +40,20 @@ class Seen(NamedTuple):
     holders: Collection[str]
 
 
-def calls_for_parents(feed: Iterable[JobChange]) -> list[Call]:
+def calls_for_parents(feed: Iterable[JobChange]) -> list[WakeRequest]:
     """Return wake-up calls for the parents of the child workflows that have ended."""
     ended = [one.job_id for one in feed if one.job_id.startswith(CHILD) and one.state not in LIVE]
-    return [Call(box, "") for box in dict.fromkeys(ended) if not is_member(box)]
+    return [WakeRequest(mailbox_id, "") for mailbox_id in dict.fromkeys(ended) if not is_member(mailbox_id)]
 
 
-def early_calls(ended: Iterable[tuple[str, FlowEnd]]) -> list[Call]:
+def early_calls(ended: Iterable[tuple[str, FlowEnd]]) -> list[WakeRequest]:
     """Return calls for the parents of the children that a round has just ended; none if there are many."""
-    calls = [Call(flow, "") for flow, end in ended
+    calls = [WakeRequest(flow, "") for flow, end in ended
              if flow.startswith(CHILD) and end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP)]
     return calls if len(calls) <= EARLY_MAX else []
 
 
-def called(call: Call, waiting: Iterable[KvEntry]) -> list[KvEntry]:
+def called(call: WakeRequest, waiting: Iterable[KvEntry]) -> list[KvEntry]:
     """Return the waiters at the call's mailbox that it is meant for."""
     def is_meant(entry: KvEntry) -> bool:
         found = awaited_in(entry)
@@ -63,7 +63,7 @@ def called(call: Call, waiting: Iterable[KvEntry]) -> list[KvEntry]:
     return list(filter(is_meant, waiting))
 
 
-def is_on_its_way(job_id: str, seen: Seen) -> bool:
+def is_on_its_way(job_id: str, seen: WakeSnapshot) -> bool:
     """Return whether a job may be going to sleep: it runs, or admission has yet to process its sleep.
 
     If it were woken now, that pending change would put it back to sleep until its deadline.
@@ -72,20 +72,20 @@ def is_on_its_way(job_id: str, seen: Seen) -> bool:
     return state is JobState.RUNNING or (state is JobState.DELAYED and job_id in seen.holders)
 
 
-def wake_up(entry: KvEntry, seen: Seen) -> Change | None:
+def wake_up(entry: KvEntry, seen: WakeSnapshot) -> Change | None:
     """Return the change that wakes this entry's job; None if it can't be woken now, or will run anyway."""
     job_id = waiter_of(entry)
     writes: list[Put | Drop] = [Drop(AWAITS, entry.id), put_saga(job_id, SAGA_CHECK_MS)]
     state, common = seen.states.get(job_id), (writes, [Expect(AWAITS, entry.id, entry.version)])
     if state is JobState.WAITING:  # it has keys or a tenant, so it queues for admission from now
-        move = Move(job_id, Event.REQUEUE, needed=True, leaves=ADMIT_LATER, line=ADMIT_LATER, place=seen.now_ms)
+        move = Move(job_id, Event.REQUEUE, needed=True, leaves=ADMIT_LATER, list_name=ADMIT_LATER, position=seen.now_ms)
         return Change(*common, moves=[move], feed_items=[(LIMITED, state, Joined(1, seen.now_ms, ADMIT_LATER).pack())])
     if state is JobState.DELAYED and not is_on_its_way(job_id, seen):
         return Change(*common, moves=[Move(job_id, Event.WAKE, needed=True)])
     return None
 
 
-def stays(jobs: Sequence[str], refused: Collection[str], seen: Seen) -> bool:
+def stays(jobs: Sequence[str], refused: Collection[str], seen: WakeSnapshot) -> bool:
     """Return whether a call must be retried; `refused` lists the jobs that the store did not wake.
 
     A waiting job that has left its wait list is already awake.
@@ -103,7 +103,7 @@ def only_with(change: Change, *others: Change) -> Change:
         unless_feed_of=max(one.unless_feed_of for one in (change, *others)))
 
 
-def after_call(entry: KvEntry | None, call: Call, seen: Seen, wakeups: Sequence[Change], *,
+def after_call(entry: KvEntry | None, call: WakeRequest, seen: WakeSnapshot, wakeups: Sequence[Change], *,
                again: bool) -> list[Change]:
     """Return the changes that keep a call for later, unless all its `wakeups` apply in the same write.
 
@@ -121,12 +121,12 @@ def after_call(entry: KvEntry | None, call: Call, seen: Seen, wakeups: Sequence[
     return [] if entry is None else [end]
 
 
-def settled(entry: KvEntry, call: Call, seen: Seen, *, again: bool) -> Change:
+def settled(entry: KvEntry, call: WakeRequest, seen: WakeSnapshot, *, again: bool) -> Change:
     """Return the change that ends or postpones a call. Its event is deleted with its job, or now if that is gone."""
     same = [Expect(WAKES, entry.id, entry.version)]
-    if seen.states.get(call.box, JobState.FORGOTTEN) is JobState.FORGOTTEN and not again:
-        return Change([Drop(WAKES, entry.id), Sweep(EVENT, call.box)], same)
+    if seen.states.get(call.mailbox_id, JobState.FORGOTTEN) is JobState.FORGOTTEN and not again:
+        return Change([Drop(WAKES, entry.id), Sweep(EVENT, call.mailbox_id)], same)
     if again:
         pause_ms = FIRST_PAUSE_MS << min(max(call.tries, 0), _DOUBLINGS_MAX)
         return Change([put_call(call._replace(tries=call.tries + 1), pause_ms)], same)
-    return Change([Drop(WAKES, entry.id)], same, owner=call.box if call.name else "")
+    return Change([Drop(WAKES, entry.id)], same, owner=call.mailbox_id if call.name else "")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.body import read_body
 from callboard.core.durable.state_owners import EXACT, folded_labels_of, labels_of
-from callboard.core.limits.wait_lists import about_of, serial_key, tenant_and_keys
+from callboard.core.limits.wait_lists import serial_key, spec_of, tenant_and_keys
 from callboard.core.storage.ids import FLOW_NAME
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ class Customer:
 
     def spellings_in(self, job: JobRecord | NewJob) -> set[str]:
         """Return the job's tenant, tags or serial key that equal the name, case and spaces aside. Raises CodecError."""
-        names = [] if self.tag else [tenant_and_keys(job.gate)[0] if self.tenant else serial_key(job.gate)]
+        names = [] if self.tag else [tenant_and_keys(job.key_spec)[0] if self.tenant else serial_key(job.key_spec)]
         if job.body and self.tag:
             names += read_body(job.body).options.get("tags") or ()
         elif job.body and self.tenant and job.name == FLOW_NAME and (
@@ -77,8 +77,8 @@ class Customer:
 
 def keys_in(key_spec: bytes | None) -> list[str]:
     """Return a job's limit keys and its serial key."""
-    about = about_of(key_spec or b"")
-    return [*about.keys, about.serial] if about.serial else [*about.keys]
+    spec = spec_of(key_spec or b"")
+    return [*spec.keys, spec.serial] if spec.serial else [*spec.keys]
 
 
 class KeyUsers(NamedTuple):

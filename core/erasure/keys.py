@@ -15,7 +15,7 @@ from callboard.core.kv.kinds import STATE
 from callboard.core.kv.values import Change, Drop
 from callboard.core.limits.stored_admission import ADMISSION_GUARD, LIMIT, RELOAD, SPENT, STOP
 from callboard.core.limits.stored_stops import order_stop, stopped
-from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.wait_lists import spec_of
 from callboard.core.limits.waiter_counts import Names, erased_keys_item
 from callboard.core.messages import StopKey
 from callboard.core.monitoring import changes, rollups
@@ -59,29 +59,29 @@ class KeySearch:
         self.keys = set(filter(users.owns_key, candidates)) | self.states
         self.stored = (self.keys & names) - self.states
         self.shared |= set(filter(users.customer.may_be_named_in, names - self.keys))
-        self._inboxes: dict[str, bool] = {}  # by box: whether its reader is erased too
-        for box, head in inbox.key_inboxes(store):
-            key = about_of(head.key_spec).serial
+        self._inboxes: dict[str, bool] = {}  # by inbox id: whether its reader is erased too
+        for inbox_id, head in inbox.key_inboxes(store):
+            key = spec_of(head.key_spec).serial
             if users.customer.has_key_spec(head.key_spec) or key in self.states or users.owns_key(key):
-                self._inboxes[box] = head.reader in found.jobs
+                self._inboxes[inbox_id] = head.reader in found.jobs
                 self.stored.add(key)
             elif head.reader in found.jobs:
                 self.shared.add(key)
 
     def erase_inboxes(self) -> None:
         """Delete the messages under the customer's keys, which would start new readers."""
-        for box, with_reader in self._inboxes.items():
-            (inbox.delete if with_reader else inbox.clear)(self._store, box)
+        for inbox_id, with_reader in self._inboxes.items():
+            (inbox.delete if with_reader else inbox.clear)(self._store, inbox_id)
 
     def _find_states(self) -> None:
         users, tenant = self._users, self._users.customer.tenant
         records: dict[str, Owners] = {}
         positions: dict[str, int] = {}
         for entry in all_entries(self._store, STATE):
-            if entry.line == OWNERS:
+            if entry.list_name == OWNERS:
                 records[entry.id.removesuffix(SUFFIX)] = owners_in(entry.data)
             else:
-                positions[entry.id] = entry.place
+                positions[entry.id] = entry.position
         for key in {*positions, *records}:  # version 1.0 leaves the record when it deletes a state
             owners = records.get(key)
             if owners is None and tenant and state.has_origin(positions[key], tenant):

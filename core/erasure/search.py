@@ -76,7 +76,7 @@ class JobSearch:
     def _is_own(self, job: JobRecord | NewJob) -> bool:
         self.unreadable += job.body.startswith(SEALED)
         customer = self._customer
-        if job.id in customer.jobs or customer.has_key_spec(job.gate):
+        if job.id in customer.jobs or customer.has_key_spec(job.key_spec):
             return True
         try:
             spellings = customer.spellings_in(job)
@@ -97,14 +97,15 @@ class JobSearch:
         trimmed: list[JobRecord] = []  # their arguments and tags were pruned
         for job in _all_jobs(store):
             if (is_own := self._is_own(job)) or job.body or job.id not in indexed:
-                self._visit(job.id, _Job(job.state, job.gate), is_own=is_own, is_workflow=job.name == FLOW_NAME)
+                self._visit(job.id, _Job(job.state, job.key_spec), is_own=is_own, is_workflow=job.name == FLOW_NAME)
             else:
                 trimmed.append(job)
             unseen.discard(job.id)
-            if job.name.startswith(HOOK_PREFIX) and not customer.excludes(job.gate):
+            if job.name.startswith(HOOK_PREFIX) and not customer.excludes(job.key_spec):
                 with suppress(CodecError):  # as in `_is_own`
-                    self._hooks[str(read_body(job.body).arguments.get("job_id"))][job.id] = _Job(job.state, job.gate)
-            if is_own and job.line == debounce.WAIT_LIST:
+                    self._hooks[str(read_body(job.body).arguments.get("job_id"))][job.id] = _Job(job.state,
+                                                                                                 job.key_spec)
+            if is_own and job.list_name == debounce.WAIT_LIST:
                 debounced.add(job.id)
         gone = {job_id: _Job() for job_id in sorted(unseen)}
         gone |= {flow: _Job() for flow in map(flow_of, of_workflows) if flow not in self._workflows[flow]}
@@ -112,7 +113,7 @@ class JobSearch:
             self._ambiguous = {*gone, *(job.id for job in trimmed)} - customer.jobs
             gone = {job_id: job for job_id, job in gone.items() if job_id not in self._ambiguous}
         for job in trimmed:
-            self._visit(job.id, _Job(job.state, job.gate), is_own=job.id not in self._ambiguous,
+            self._visit(job.id, _Job(job.state, job.key_spec), is_own=job.id not in self._ambiguous,
                         is_workflow=job.name == FLOW_NAME)
         self._visit_removed(gone)
         return debounced

@@ -8,7 +8,7 @@ from callboard.core.celery_broker.revoked import REVOKED
 from callboard.core.cluster.broadcasts import MESSAGE
 from callboard.core.durable import approvals
 from callboard.core.durable.events import waiter_of
-from callboard.core.durable.wakeups import Seen, is_on_its_way, wake_up
+from callboard.core.durable.wakeups import WakeSnapshot, is_on_its_way, wake_up
 from callboard.core.erasure.entries import PAGE, all_entries, rewrite_entries
 from callboard.core.execution import large_results
 from callboard.core.execution.large_results import LARGE, files_of, kept_in
@@ -60,11 +60,11 @@ def wake_parents(store: JobStore, found: JobSearch) -> set[str]:
     """Wake others' jobs that wait for a child of the customer. Return the children whose parent can't be woken yet."""
     parents, later = sorted(found.shared), set[str]()
     waits = [entry for entry in (all_entries(store, AWAITS) if parents else ())
-             if entry.line in found.jobs and waiter_of(entry) in found.shared]
-    seen = Seen(store.store_now_ms(), states_of(store, parents), holds_of(store, parents))
+             if entry.list_name in found.jobs and waiter_of(entry) in found.shared]
+    seen = WakeSnapshot(store.store_now_ms(), states_of(store, parents), holds_of(store, parents))
     for entry in waits:
         if is_on_its_way(waiter_of(entry), seen):
-            later.add(entry.line)
+            later.add(entry.list_name)
         elif (change := wake_up(entry, seen)) is not None:
             store.apply_changes([change])
     return later

@@ -85,7 +85,7 @@ def adopt_files(store: KvStore, owner: str) -> None:
     def decide(found: Found) -> tuple[Change, None]:
         entries, markers = found.entries
         owners = [*(other for other in _words_in(entries) if other != owner), owner]
-        return Change([put_owners(owners), *(Put(FILE_OWNERS, owner, one.data, place=_ADOPTED) for one in markers)],
+        return Change([put_owners(owners), *(Put(FILE_OWNERS, owner, one.data, position=_ADOPTED) for one in markers)],
                       [_unchanged(_ID, entries), _unchanged(owner, markers)]), None
 
     decide_and_write(store, [_QUERY, ByIds(FILE_OWNERS, (owner,))], decide, "the owners of result files", durable=True)
@@ -110,7 +110,7 @@ def _marker(store: KvStore, files: ResultFiles) -> Sequence[KvEntry]:
 
 
 def _is_superseded(store: KvStore, files: ResultFiles, marker: Sequence[KvEntry]) -> bool:
-    if not marker or marker[0].place == _ADOPTED:
+    if not marker or marker[0].position == _ADOPTED:
         return False
     is_missing = all(files.read(name, 1) is None for name in filter(is_name, _words_in(marker)))
     return is_missing and _marker(store, files) == marker  # else this store's own leader has just replaced it

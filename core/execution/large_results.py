@@ -162,7 +162,7 @@ def _files_before(store: KvStore, name: str) -> list[str]:
 
 
 def _put_kept(name: str, kept: Kept) -> Put:
-    return Put(LARGE, name, encode(list(kept)), place=SOON_MS, from_now=True)
+    return Put(LARGE, name, encode(list(kept)), position=SOON_MS, from_now=True)
 
 
 def _write(store: KvStore, run: _Writer, kept: Kept, writes: Sequence[Put | Drop]) -> None:
@@ -297,7 +297,7 @@ def _first(entries: Sequence[KvEntry]) -> list[tuple[KvEntry, Kept | None]]:
 
 
 def _change(entry: KvEntry, kept: Kept | None, stays_ms: int) -> Change:
-    writes: list[Put | Drop | Sweep] = [Put(LARGE, entry.id, None, place=stays_ms or LATER_MS, from_now=True)]
+    writes: list[Put | Drop | Sweep] = [Put(LARGE, entry.id, None, position=stays_ms or LATER_MS, from_now=True)]
     if kept is not None and not stays_ms:
         writes = writes if kept.files else [Drop(LARGE, entry.id)]  # keep the entry until its files are gone
         if kept.expires:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import decode, encode
-from callboard.core.durable.memory import read_pages, whole
+from callboard.core.durable.history_format import read_pages, whole
 from callboard.core.errors import CodecError
 from callboard.core.kv.kinds import DATA, PROGRESS, SAGA, STEP
 from callboard.core.kv.store import KvStore
@@ -72,15 +72,15 @@ def page_id(job_id: str, page: int) -> str:
     return f"{job_id} {page}" if page else job_id
 
 
-def memory_in(job_id: str, entries: Sequence[KvEntry]) -> list[dict[str, bytes]]:
+def history_in(job_id: str, entries: Sequence[KvEntry]) -> list[dict[str, bytes]]:
     """Return the pages among a job's `step` entries, at least one. Raises CodecError."""
     data = {entry.id: entry.data for entry in entries}
     return read_pages(lambda page: data.get(page_id(job_id, page)))
 
 
-def read_memory(store: KvStore, job_id: str) -> dict[str, bytes]:
+def load_history(store: KvStore, job_id: str) -> dict[str, bytes]:
     """Read a job's whole durable history in one request. Raises CodecError."""
-    return whole(memory_in(job_id, store.read_entries([InList(STEP, job_id)]).entries[0]))
+    return whole(history_in(job_id, store.read_entries([InList(STEP, job_id)]).entries[0]))
 
 
 def watched_id(job_id: str) -> str:
@@ -100,7 +100,7 @@ def put_steps(job_id: str, data: bytes | None, page: int = 0) -> Put:
 
 def put_saga(job_id: str, after_ms: int, data: bytes | None = None) -> Put:
     """Return the write that schedules the leader's check of a job. Without data, it only moves an existing entry."""
-    return Put(SAGA, job_id, data, place=after_ms, from_now=True)
+    return Put(SAGA, job_id, data, position=after_ms, from_now=True)
 
 
 def undone_id(job_id: str) -> str:
@@ -151,6 +151,7 @@ def put_forgiven(job_id: str, attempts: int) -> Put:
 def recounted(store: KvStore, jobs: Sequence[TakenJob]) -> list[TakenJob]:
     """Return the jobs with `attempt` counted from their last wait."""
     ids = [_PREFIX + job.id for job in jobs if job.attempt > 1]
-    forgiven = {entry.line: entry.place for entry in store.read_entries([ByIds(DATA, ids)]).entries[0]} if ids else {}
+    forgiven = {entry.list_name: entry.position
+                for entry in store.read_entries([ByIds(DATA, ids)]).entries[0]} if ids else {}
     return [job._replace(attempt=job.attempt - count) if 0 < (count := forgiven.get(job.id, 0)) < job.attempt else job
             for job in jobs]

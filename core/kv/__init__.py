@@ -1,4 +1,4 @@
 """The store's key-value entries: their types, operations and rules. See docs/internals/kv.md.
 
-An entry has a kind, an id and a version. It also belongs to an ordered list (`line`), at a position (`place`).
+An entry has a kind, an id and a version. It also belongs to an ordered list (`list_name`), at a position (`position`).
 """

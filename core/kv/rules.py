@@ -44,12 +44,12 @@ _POSITION_MAX: Final = NUMBER_MAX >> 1  # the store's time may be added
 
 
 class JobFacts(NamedTuple):
-    """The job state that decides whether an event applies. `line` is empty if the job is in no wait list."""
+    """The job state that decides whether an event applies. `list_name` is empty if the job is in no wait list."""
 
     state: JobState
     step: Step
     token: Token | None
-    line: str
+    list_name: str
 
 
 class Facts(NamedTuple):
@@ -87,27 +87,28 @@ def check(changes: Sequence[Change]) -> None:
         for move in change.moves:
             if move.event not in MOVES:
                 raise InvalidArgument(f"a key-value write can't apply the event {move.event.value!r}", job=move.job_id)
-            if move.event is Event.REQUEUE and not (move.line.startswith(FOR_ADMISSION)
-                                                    and len(move.line) <= LIST_NAME_MAX
-                                                    and abs(move.place) <= NUMBER_MAX):
-                raise InvalidArgument(f"no job can wait for admission at {move.place} of {move.line[:60]!r}",
+            if move.event is Event.REQUEUE and not (move.list_name.startswith(FOR_ADMISSION)
+                                                    and len(move.list_name) <= LIST_NAME_MAX
+                                                    and abs(move.position) <= NUMBER_MAX):
+                raise InvalidArgument(f"no job can wait for admission at {move.position} of {move.list_name[:60]!r}",
                                       job=move.job_id)
 
 
 def _check_put(put: Put, change: Change) -> None:
     if not 0 < len(put.kind) <= KIND_MAX or ":" in put.kind:
         raise InvalidArgument(f"an entry's kind has 1 to {KIND_MAX} characters and no colon, unlike {put.kind[:60]!r}")
-    if len(put.id) > ID_MAX or len(put.line) > LIST_NAME_MAX:
+    if len(put.id) > ID_MAX or len(put.list_name) > LIST_NAME_MAX:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored: its name may have {ID_MAX} characters, "
                               f"and that of its list {LIST_NAME_MAX}")
-    if abs(put.place) > _POSITION_MAX:
-        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored at {put.place}, beyond {_POSITION_MAX}")
+    if abs(put.position) > _POSITION_MAX:
+        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored at {put.position}, "
+                              f"beyond {_POSITION_MAX}")
     if isinstance(put.data, AckChanges) and put.data.n not in change.acks:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} takes its data from an unacknowledged change feed item")
     # The sender of an event locks no job. The leader names the job when it handles the wake-up request.
     called = put.kind == EVENT and any(isinstance(one, Put) and one[:2] == (WAKES, put.id) for one in change.writes)
     # Nor does that of a message, except the first. Later ones expect an entry that is deleted with the job.
-    if put.kind in OF_A_JOB and put.line not in _named(change) and not called and put.kind not in (INBOX, MAIL):
+    if put.kind in OF_A_JOB and put.list_name not in _named(change) and not called and put.kind not in (INBOX, MAIL):
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} belongs to the job of its list, whose run must write it")
 
 
@@ -119,7 +120,8 @@ def jobs_with_entries(changes: Iterable[Change]) -> list[str]:
     """Return the jobs that get entries to be deleted with them. The store flags these, and checks no others."""
     return list(dict.fromkeys(
         job_id for change in changes for job_id in _named(change) if job_id == change.owner
-        or any(isinstance(write, Put) and write.kind in OF_A_JOB and write.line == job_id for write in change.writes)))
+        or any(isinstance(write, Put) and write.kind in OF_A_JOB and write.list_name == job_id
+               for write in change.writes)))
 
 
 def started_parents(changes: Iterable[Change]) -> list[str]:
@@ -158,8 +160,8 @@ def happens(move: Move, job: JobFacts | None) -> bool:
     if job is None or job.state is JobState.RUNNING or transition(job.state, job.step, move.event) is None:
         return False
     if move.event is Event.BEGIN:
-        return job.line.startswith(STEP)
-    return job.state is not JobState.WAITING or move.event not in _OF_ADMISSION or job.line == move.leaves
+        return job.list_name.startswith(STEP)
+    return job.state is not JobState.WAITING or move.event not in _OF_ADMISSION or job.list_name == move.leaves
 
 
 def moves_of(changes: Iterable[Change], jobs: Mapping[str, JobFacts]) -> tuple[list[Move], list[str]]:
@@ -177,9 +179,9 @@ def moves_of(changes: Iterable[Change], jobs: Mapping[str, JobFacts]) -> tuple[l
 
 def delay_of(move: Move, now_ms: int) -> float:
     """Return the delay of a move's event, in seconds."""
-    if move.place and move.event is Event.BEGIN:
-        return max(0, move.place - now_ms) / 1000
-    return min(0, move.place - now_ms) / 1000 if move.event is Event.ADMIT and move.place else move.delay_s
+    if move.position and move.event is Event.BEGIN:
+        return max(0, move.position - now_ms) / 1000
+    return min(0, move.position - now_ms) / 1000 if move.event is Event.ADMIT and move.position else move.delay_s
 
 
 def writes_of(changes: Iterable[Change], now_ms: int) -> Writes:
@@ -190,7 +192,7 @@ def writes_of(changes: Iterable[Change], now_ms: int) -> Writes:
         if isinstance(write, Sweep):
             sweeps.append(write)
         elif isinstance(write, Put) and write.from_now:
-            last[write.id, write.kind] = write._replace(place=now_ms + write.place, from_now=False)
+            last[write.id, write.kind] = write._replace(position=now_ms + write.position, from_now=False)
         else:
             last[write.id, write.kind] = write
     ordered = [last[key] for key in sorted(last)]
@@ -209,5 +211,5 @@ def cursor_after(asks: Sequence[Ask], found: Sequence[Sequence[KvEntry]]) -> Cur
     """Return the last entry's list, position and id, if the page of a scan is full."""
     for ask, page in zip(asks, found, strict=True):
         if isinstance(ask, Scan) and page and len(page) == ask.limit:
-            return page[-1].line, page[-1].place, page[-1].id
+            return page[-1].list_name, page[-1].position, page[-1].id
     return None

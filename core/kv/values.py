@@ -23,8 +23,9 @@ ID_MAX: Final = 400
 """Maximum lengths in characters, which together fit one MariaDB index. LIST_NAME_MAX also covers jobs' wait lists."""
 
 
+@former_fields({"line": "list_name", "place": "position"})
 class KvEntry(NamedTuple):
-    """A key-value entry, identified by kind and id. It has a position (`place`) in one list (`line`) of its kind.
+    """A key-value entry, identified by kind and id. It has a position in one list of its kind.
 
     Attributes:
         version: A value that changes with each write and never repeats, even after a deletion. Versions are unordered.
@@ -32,8 +33,8 @@ class KvEntry(NamedTuple):
 
     id: str
     version: int
-    line: str
-    place: int
+    list_name: str
+    position: int
     data: bytes
 
 
@@ -47,6 +48,7 @@ class ByIds(NamedTuple):
     ids: Sequence[str]
 
 
+@former_fields({"line": "list_name"}, keywords=True)
 class InList(NamedTuple):
     """A query for the first entries of a list, by position and then by id.
 
@@ -56,7 +58,7 @@ class InList(NamedTuple):
     """
 
     kind: str
-    line: str = ""
+    list_name: str = ""
     limit: int = 1 << 30
     first: int = -NUMBER_MAX
     last: int | None = NUMBER_MAX
@@ -83,15 +85,16 @@ class Scan(NamedTuple):
     prefix: str = ""
 
 
+@former_fields({"line": "list_name"}, keywords=True)
 class Waiters(NamedTuple):
     """A query for the first jobs of a wait list, as entries whose data is their key spec.
 
     Attributes:
-        line: The list. "" means the last one that jobs joined in the first `JOINED_MAX` items of the change feed. A
-            store may return nothing for that, since it only saves a `read_wait_lists`.
+        list_name: The list. "" means the last one that jobs joined in the first `JOINED_MAX` items of the change feed.
+            A store may return nothing for that, since it only saves a `read_wait_lists`.
     """
 
-    line: str
+    list_name: str
     limit: int
 
     @property
@@ -146,19 +149,20 @@ class AckChanges(NamedTuple):
     n: int
 
 
+@former_fields({"line": "list_name", "place": "position"}, keywords=True)
 class Put(NamedTuple):
     """A write of an entry.
 
     Attributes:
         data: The new data. None keeps the data, and only moves an existing entry.
-        from_now: `place` is an offset in milliseconds from the store's time.
+        from_now: `position` is an offset in milliseconds from the store's time.
     """
 
     kind: str
     id: str
     data: bytes | AckChanges | None
-    line: str = ""
-    place: int = 0
+    list_name: str = ""
+    position: int = 0
     from_now: bool = False
 
 
@@ -169,19 +173,21 @@ class Drop(NamedTuple):
     id: str
 
 
+@former_fields({"line": "list_name"}, keywords=True)
 class Sweep(NamedTuple):
     """A deletion of a list's entries up to a position. It precedes the transaction's other writes.
 
     Attributes:
-        prefix: Apply it to all lists whose names start with `line`.
+        prefix: Apply it to all lists whose names start with `list_name`.
     """
 
     kind: str
-    line: str = ""
+    list_name: str = ""
     last: int = NUMBER_MAX
     prefix: bool = False
 
 
+@former_fields({"line": "list_name", "place": "position"}, keywords=True)
 class Move(NamedTuple):
     """A lifecycle event for a job that is not running. It has no effect if the lifecycle has no such transition.
 
@@ -190,8 +196,8 @@ class Move(NamedTuple):
         needed: Skip the whole change if this move would have no effect.
         stops: If the job is running, ask its node to stop it.
         leaves: For ADMIT and REQUEUE of a waiting job, the wait list that it must be in.
-        line: The target list of REQUEUE.
-        place: The target position of REQUEUE. For ADMIT, the past time from which the job counts as due. For
+        list_name: The target list of REQUEUE.
+        position: The target position of REQUEUE. For ADMIT, the past time from which the job counts as due. For
             BEGIN with a delay, the instant at which that ends.
     """
 
@@ -202,8 +208,8 @@ class Move(NamedTuple):
     needed: bool = False
     stops: bool = False
     leaves: str = ""
-    line: str = ""
-    place: int = 0
+    list_name: str = ""
+    position: int = 0
 
 
 @former_fields({"hears": "acks", "tells": "feed_items", "unless_news_of": "unless_feed_of", "rings": "notify"},

@@ -22,7 +22,7 @@ ITEMS_MAX: Final = 4
 
 def may_defer(found: FlowChanges, concluded: Container[str]) -> bool:
     """Return whether there is nothing to do but for completions of admitted jobs, and of `concluded` workflows."""
-    due_ms = [*(call.place for call in found.calls), *([] if found.saga_ms is None else [found.saga_ms])]
+    due_ms = [*(call.position for call in found.calls), *([] if found.saga_ms is None else [found.saga_ms])]
     return (0 < len(found.feed) <= ITEMS_MAX and not found.more and not found.due_checks
             and all(at_ms >= found.now_ms + DEFER_MS for at_ms in due_ms)
             and all(one.state is JobState.COMPLETED and (one.job_id.startswith(LIMITED) or one.job_id in concluded)

@@ -25,7 +25,7 @@ def waits_to_retry(job: JobRecord) -> bool:
     """Return whether the job's last attempt failed and it only waits for its backoff to end."""
     if not job.history or (job.history[-1].end, job.history[-1].token) != (Event.RETRY.value, job.token):
         return False
-    return job.state is JobState.DELAYED or (job.state is JobState.WAITING and job.line == ADMIT_LATER)
+    return job.state is JobState.DELAYED or (job.state is JobState.WAITING and job.list_name == ADMIT_LATER)
 
 
 def retry(store: JobStore, job_id: str, token: Token | None) -> None:
@@ -50,7 +50,7 @@ def retry(store: JobStore, job_id: str, token: Token | None) -> None:
 def due_now(job: JobRecord, now_ms: int) -> Change:
     """Return the change that ends a job's delay, and fails if that is over."""
     if job.state is JobState.WAITING:  # it has keys or a tenant, so it queues for admission from now
-        move = Move(job.id, Event.REQUEUE, needed=True, leaves=ADMIT_LATER, line=ADMIT_LATER, place=now_ms)
+        move = Move(job.id, Event.REQUEUE, needed=True, leaves=ADMIT_LATER, list_name=ADMIT_LATER, position=now_ms)
         return Change(moves=[move], feed_items=[(LIMITED, job.state, Joined(1, now_ms, ADMIT_LATER).pack())])
     # While it holds keys, the leader has yet to process its backoff, and would delay it again.
     return Change(expects=[Expect(HOLDS, job.id, ABSENT)], moves=[Move(job.id, Event.WAKE, needed=True)])

@@ -63,7 +63,7 @@ class Outlier:
 def outliers_change(outliers: Sequence[Outlier], epoch: int) -> Change:
     """Return the write of the whole list."""
     data = encode([list(astuple(one)[:-1]) for one in outliers[:_LISTED_MAX]])
-    return Change([Put(OUTLIERS, _ID, data, place=epoch) if outliers else Drop(OUTLIERS, _ID)])
+    return Change([Put(OUTLIERS, _ID, data, position=epoch) if outliers else Drop(OUTLIERS, _ID)])
 
 
 def read_outliers(store: KvStore, epoch: int, sessions: Iterable[int]) -> tuple[Outlier, ...]:
@@ -72,7 +72,7 @@ def read_outliers(store: KvStore, epoch: int, sessions: Iterable[int]) -> tuple[
     if len(live) <= 1:
         return ()
     (entries,) = store.read_entries([ASK_OUTLIERS]).entries
-    return tuple(one for one in outliers_in([one for one in entries if one.place == epoch]) if one.session in live)
+    return tuple(one for one in outliers_in([one for one in entries if one.position == epoch]) if one.session in live)
 
 
 def outliers_in(entries: Sequence[KvEntry]) -> tuple[Outlier, ...]:

@@ -102,12 +102,12 @@ def takes(unroutable: UnroutableJobs, session: SessionId, group: UnroutableGroup
 
 def missing(unroutable: UnroutableJobs, serving: Iterable[SessionView], group: UnroutableGroup) -> Missing:
     """Return the reason why none of these sessions takes the group."""
-    if group.line == unroutable_list(group.queue, group.name) or not any(
+    if group.list_name == unroutable_list(group.queue, group.name) or not any(
             knows(unroutable, view.session, group.name) for view in serving):
         return "unknown_job"
     if group.need:
         return "unfit"
-    return "not_sealed" if group.line == unroutable_list(group.queue, group.name, UNSEALED) else "no_key"
+    return "not_sealed" if group.list_name == unroutable_list(group.queue, group.name, UNSEALED) else "no_key"
 
 
 def reroute(
@@ -135,7 +135,7 @@ def reroute(
             continue
         pools = [(view.session, pool) for view in views
                   if takes(unroutable, view.session, group)
-                  or (group.line in offered and knows(unroutable, view.session, group.name))
+                  or (group.list_name in offered and knows(unroutable, view.session, group.name))
                   for pool in view.pools if any(share.queue == group.queue for share in pool.report.queues)]
         held = [pool.held + taken.get((session, pool.report.name), 0) for session, pool in pools]
         slots = [max(1, pool.report.slots) for _, pool in pools]
@@ -147,7 +147,7 @@ def reroute(
             if count:
                 name = pool.report.name
                 taken[session, name] = taken.get((session, name), 0) + count
-                reroutes.append(RerouteAssignment(session, name, group.queue, group.line, count))
+                reroutes.append(RerouteAssignment(session, name, group.queue, group.list_name, count))
         given = sum(counts)
         max_batch -= given
         more = more or (bool(pools) and given < group.jobs)
@@ -165,7 +165,7 @@ def unexplained(unroutable: UnroutableJobs, sessions: Iterable[SessionView]) -> 
     """Return the `unknown` groups whose name some session defines. Finding their reason requires reading a job."""
     views = tuple(sessions)
     return tuple(group for group in unknown(unroutable, views) if not group.need
-                 and group.line not in {unroutable_list(group.queue, group.name, mark) for mark in ("", UNSEALED)}
+                 and group.list_name not in {unroutable_list(group.queue, group.name, mark) for mark in ("", UNSEALED)}
                  and any(knows(unroutable, view.session, group.name) for view in views))
 
 
@@ -182,7 +182,7 @@ def awaited(job: JobRecord) -> str:
     except QueueError:
         return ""
     return next((need for need in _possible(body)
-                 if job.line == unroutable_list(job.queue, job.name, mark(job.name, need))), "")
+                 if job.list_name == unroutable_list(job.queue, job.name, mark(job.name, need))), "")
 
 
 def _possible(body: Body) -> Iterator[str]:

@@ -23,7 +23,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.key_capacity import BATCH, KeyCapacity, Reservations, discard
-from callboard.core.limits.key_spec import pack_about
+from callboard.core.limits.key_spec import pack_key_spec
 from callboard.core.limits.permits import ASKS, FREE, PENDING, PREFETCHED, UNTOUCHED, USED, without_permit
 from callboard.core.limits.prefetch import KeyPrefetch, key_to_hand_over, spare_room
 from callboard.core.limits.serial import SerialKeys
@@ -32,10 +32,10 @@ from callboard.core.limits.wait_lists import (
     RESTS,
     SERIAL,
     TENANT,
-    about_of,
     asked_ms_of,
     key_of_list,
     position_of,
+    spec_of,
     wait_list_of,
 )
 from callboard.core.limits.waiting_jobs import WaitingJobs
@@ -82,8 +82,8 @@ class Admission:
         self._slots: Mapping[str, int] = {}
         self._retried: set[str] = set()  # admitted jobs found in a wait list: their ends may have been missed
         for row in view.admitted:
-            about = about_of(row.about)
-            self._enter(row.id, about, row.place, position_of(about, 0))
+            spec = spec_of(row.key_spec)
+            self._enter(row.id, spec, row.position, position_of(spec, 0))
 
     # Store reads and writes
 
@@ -91,7 +91,7 @@ class Admission:
         """Return the wait lists to read, with job counts. `slots` is the cluster's total by queue, 0 if paused."""
         if slots != self._slots:
             self._slots = dict(slots)
-            for row in [row for row in self.waiting.blockers.values() if not self._serves(about_of(row.about).queue)]:
+            for row in [row for row in self.waiting.blockers.values() if not self._serves(spec_of(row.key_spec).queue)]:
                 self.waiting.unblock(row.id)
         self.prefetch.unplanned = []
         served = [(wait_list, BATCH) for wait_list in self.waiting.inactive if self._serves(wait_list[len(RESTS):])]
@@ -127,10 +127,10 @@ class Admission:
         """Return whether an admitted job counts for no rate, and no other waits for its keys or its turn."""
         if job_id not in self.plain:
             return False
-        about = self._inside[job_id]
-        shares = self.waiting.queue_shares.get(about.queue)
-        return not (about.serial in self.serial.waiting or (shares is not None and shares.waiting)
-                    or any(key in self.waiting.of_key or self.prefetch.of(key) for key in about.keys))
+        spec = self._inside[job_id]
+        shares = self.waiting.queue_shares.get(spec.queue)
+        return not (spec.serial in self.serial.waiting or (shares is not None and shares.waiting)
+                    or any(key in self.waiting.of_key or self.prefetch.of(key) for key in spec.keys))
 
     @property
     def resting(self) -> bool:
@@ -178,23 +178,23 @@ class Admission:
             return None
         self.capacity.count_start(row, now_ms)
         self.prefetch.released(row, state, self.waiting.of_key, now_ms)
-        about = about_of(row.about)
-        if about.serial and state is JobState.COMPLETED:
-            self.serial.completed(row.id, about.serial, now_ms)
-        window = self._windows.get(about.queue)
+        spec = spec_of(row.key_spec)
+        if spec.serial and state is JobState.COMPLETED:
+            self.serial.completed(row.id, spec.serial, now_ms)
+        window = self._windows.get(spec.queue)
         if self._has_nodes and window is not None and row.id in window.jobs and state in _RAN:
             window.ended(now_ms)
         self._leave(row)
         if state is not JobState.DELAYED:
             return AdmissionStep(row, GONE, ticket=self.serial.release(row.id))
-        return self._to_head(row, now_ms) if row.place & ASKS else self.waiting.move(row, ADMIT_LATER, due_ms)
+        return self._to_head(row, now_ms) if row.position & ASKS else self.waiting.move(row, ADMIT_LATER, due_ms)
 
     def started(self, row: LimitedRow, now_ms: int) -> AdmissionStep | None:
         """Count a start that a node has reported against the job's rate limits, as of now."""
-        if not row.place & PENDING:
+        if not row.position & PENDING:
             return None
         self.capacity.count_start(row, now_ms)
-        return AdmissionStep(row, ADMITTED, row.place & ~PENDING | USED)
+        return AdmissionStep(row, ADMITTED, row.position & ~PENDING | USED)
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """Record the survey's backlogs and free slots, and return `KeyPrefetch.plan`."""
@@ -233,18 +233,18 @@ class Admission:
     def requeue(self, row: LimitedRow, now_ms: int) -> AdmissionStep:
         """Release the keys of a ready job whose queue is inactive."""
         self._take_back(row, now_ms)
-        return self.waiting.move(row, RESTS + about_of(row.about).queue, 0)
+        return self.waiting.move(row, RESTS + spec_of(row.key_spec).queue, 0)
 
     def put_back(self, row: LimitedRow) -> AdmissionStep:
         """Return a ready job of the `excess` to its position in its tenant's wait list."""
-        about = about_of(row.about)
-        position = self._windows[about.queue].jobs[row.id]
+        spec = spec_of(row.key_spec)
+        position = self._windows[spec.queue].jobs[row.id]
         self._leave(row)
-        return self.waiting.move(row, wait_list_of(about, None), position)
+        return self.waiting.move(row, wait_list_of(spec, None), position)
 
     def throttled(self, row: LimitedRow, until_ms: int) -> list[str]:
         """Block a throttled job's keys until `until_ms`, and return the jobs admitted for those keys."""
-        keys = about_of(row.about).keys
+        keys = spec_of(row.key_spec).keys
         self.capacity.throttle(keys, until_ms)
         return [job_id for key in keys for job_id in (*self.capacity.held.get(key, ()), *self.prefetch.of(key))]
 
@@ -259,7 +259,7 @@ class Admission:
     def stop(self, row: LimitedRow, now_ms: int, *, ready: bool) -> AdmissionStep:
         """Return a ready job of a blocked key to its wait list. If a node has the job, revoke its start permit."""
         if not ready:
-            return AdmissionStep(row, ADMITTED, without_permit(row.place))
+            return AdmissionStep(row, ADMITTED, without_permit(row.position))
         self._take_back(row, now_ms)
         return self._to_head(row, now_ms)
 
@@ -267,16 +267,16 @@ class Admission:
         """Decide in order on a wait list's first jobs. Due jobs in `begun` go to the head of their next list."""
         steps: list[AdmissionStep] = []
         for row in rows:
-            if row.line == ADMIT_LATER and row.place > now_ms:
-                self.waiting.later_ms = row.place
+            if row.list_name == ADMIT_LATER and row.position > now_ms:
+                self.waiting.later_ms = row.position
                 break
             if row.id in self._inside:  # it was retried before its end was processed
                 self._retried.add(row.id)
                 continue
             if not self._fits_window(row, now_ms):
                 break
-            step = self._admit_or_move(row, now_ms, had_turn=row.line != ADMIT_LATER, begun=row.id in begun)
-            if step.line == row.line:  # no capacity for it, nor for those behind it
+            step = self._admit_or_move(row, now_ms, had_turn=row.list_name != ADMIT_LATER, begun=row.id in begun)
+            if step.list_name == row.list_name:  # no capacity for it, nor for those behind it
                 break
             steps.append(step)
         else:
@@ -289,9 +289,9 @@ class Admission:
         batch = self.serial.next_batch(key, rows, self._inside)
         steps = [self._admit_or_move(row, now_ms)._replace(ticket=ticket) for row, ticket in batch[:1]]
         for (before, _), (row, ticket) in pairwise(batch):
-            about = about_of(row.about)
-            self._admit_job(row, about, PREFETCHED, now_ms)
-            follower = row._replace(about=pack_about(about._replace(follows=before.id)))
+            spec = spec_of(row.key_spec)
+            self._admit_job(row, spec, PREFETCHED, now_ms)
+            follower = row._replace(key_spec=pack_key_spec(spec._replace(follows=before.id)))
             steps.append(AdmissionStep(follower, ADMITTED, PREFETCHED, ticket))
         if len(batch) > 1:
             self.prefetch.keep_together(len(batch))
@@ -300,7 +300,7 @@ class Admission:
     def lend_turn(self, key: str, row: LimitedRow, now_ms: int) -> AdmissionStep:
         """Give a turn that nobody uses to a job from anywhere in the key's wait list."""
         ticket = self.serial.put_first(row.id, key)
-        self.waiting.add(row.line, row.place, 1)  # the change feed may not have counted it yet
+        self.waiting.add(row.list_name, row.position, 1)  # the change feed may not have counted it yet
         return self._admit_or_move(row, now_ms)._replace(ticket=ticket)
 
     def _await_turn(self, row: LimitedRow, key: str, asked_ms: int) -> AdmissionStep:
@@ -309,85 +309,87 @@ class Admission:
 
     def _fits_window(self, row: LimitedRow, now_ms: int) -> bool:
         """Narrow the window for a tenant's job with keys: to take that back would break the order of its keys."""
-        about = about_of(row.about)
-        if not about.keys or not row.line.startswith(TENANT):
+        spec = spec_of(row.key_spec)
+        if not spec.keys or not row.list_name.startswith(TENANT):
             return True
-        return self._windows[about.queue].narrow(self._slots_of(about.queue), now_ms)
+        return self._windows[spec.queue].narrow(self._slots_of(spec.queue), now_ms)
 
     def _admit_or_move(self, row: LimitedRow, now_ms: int, *, had_turn: bool = False,
                        begun: bool = False) -> AdmissionStep:
         """Admit the job, or move it to the wait list where it belongs."""
-        about = about_of(row.about)
-        if about.serial and self.serial.first_of(about.serial) != row.id:
-            return self._await_turn(row, about.serial, row.place if row.line == ADMIT_LATER else now_ms)
-        position = row.place if had_turn else position_of(about, 0 if begun else now_ms)
-        if about.tenant is not None and not had_turn:
-            return self.waiting.move(row, wait_list_of(about, None), position)
-        if about.keys and not self._serves(about.queue):
+        spec = spec_of(row.key_spec)
+        if spec.serial and self.serial.first_of(spec.serial) != row.id:
+            return self._await_turn(row, spec.serial, row.position if row.list_name == ADMIT_LATER else now_ms)
+        position = row.position if had_turn else position_of(spec, 0 if begun else now_ms)
+        if spec.tenant is not None and not had_turn:
+            return self.waiting.move(row, wait_list_of(spec, None), position)
+        if spec.keys and not self._serves(spec.queue):
             self._claims.drop(row.id)
-            return self.waiting.move(row, RESTS + about.queue, position)
-        if stopped := self.capacity.stops.first(about.keys, now_ms):  # a stop may last long, so reserve nothing
+            return self.waiting.move(row, RESTS + spec.queue, position)
+        if stopped := self.capacity.stops.first(spec.keys, now_ms):  # a stop may last long, so reserve nothing
             self._claims.drop(row.id)
-            wait_list = wait_list_of(about, stopped)
-            return (AdmissionStep(row, wait_list, row.place) if wait_list == row.line
+            wait_list = wait_list_of(spec, stopped)
+            return (AdmissionStep(row, wait_list, row.position) if wait_list == row.list_name
                     else self.waiting.move(row, wait_list, position))
-        return self._try_keys(row, about, position, now_ms)
+        return self._try_keys(row, spec, position, now_ms)
 
-    def _try_keys(self, row: LimitedRow, about: KeySpec, position: int, now_ms: int) -> AdmissionStep:
+    def _try_keys(self, row: LimitedRow, spec: KeySpec, position: int, now_ms: int) -> AdmissionStep:
         """Admit a job if all its keys have room, or put it into the wait list of one that has none."""
-        lacks = [key for key in about.keys
-                 if not self.capacity.fits(key, about.cost(key), now_ms, self._claims.kept(key, position))
-                 or (self.waiting.has_costs(key, about.cost(key)) and self._is_out_of_turn(row, key, position))]
-        if (own := key_of_list(row.line)) is not None and own in lacks:
+        lacks = [key for key in spec.keys
+                 if not self.capacity.fits(key, spec.cost(key), now_ms, self._claims.kept(key, position))
+                 or (self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position))]
+        if (own := key_of_list(row.list_name)) is not None and own in lacks:
             self.waiting.block(own, row)
-            follows = (key_to_hand_over(row.about) is not None and not self.waiting.has_costs(own)
+            follows = (key_to_hand_over(row.key_spec) is not None and not self.waiting.has_costs(own)
                        and self.prefetch.room(own, now_ms) > 0)
-            return (self._admit_job(row, about, PREFETCHED, now_ms) if follows
-                    else AdmissionStep(row, row.line, row.place))
+            return (self._admit_job(row, spec, PREFETCHED, now_ms) if follows
+                    else AdmissionStep(row, row.list_name, row.position))
         if lacks:
-            wait_list = wait_list_of(about, lacks[0])
-            self._claim(row, about, wait_list,
-                        [key for key in lacks if not self.capacity.fits_rate(key, about.cost(key), now_ms)])
+            wait_list = wait_list_of(spec, lacks[0])
+            self._claim(row, spec, wait_list,
+                        [key for key in lacks if not self.capacity.fits_rate(key, spec.cost(key), now_ms)])
             return self.waiting.move(row, wait_list, position)
-        return self._admit_job(row, about, PENDING if any(map(self.capacity.has_rate, about.keys)) else FREE, now_ms)
+        return self._admit_job(row, spec, PENDING if any(map(self.capacity.has_rate, spec.keys)) else FREE, now_ms)
 
     def _is_out_of_turn(self, row: LimitedRow, key: str, position: int) -> bool:
         """Return whether a job would pass others under a key with costs, which can have both room and waiting jobs."""
-        about, is_listed = about_of(row.about), key == key_of_list(row.line)
-        if not is_listed and not self._may_claim(row, about):
+        spec, is_listed = spec_of(row.key_spec), key == key_of_list(row.list_name)
+        if not is_listed and not self._may_claim(row, spec):
             return True
         if (blocker := self.waiting.blockers.get(key)) is None:
-            return is_listed and not self._claims.any_of(key) and self.waiting.key_shares[key].has_overspent(row.line)
-        if self._claims.kept(key, blocker.place) and not self._claims.kept(key, position):
+            return (is_listed and not self._claims.any_of(key)
+                    and self.waiting.key_shares[key].has_overspent(row.list_name))
+        if self._claims.kept(key, blocker.position) and not self._claims.kept(key, position):
             return False  # the blocker waits for a reservation's job, which may be this one or behind it
-        return row.line != blocker.line and (wait_list_of(about, key) != blocker.line or position > blocker.place)
+        return row.list_name != blocker.list_name and (wait_list_of(spec, key) != blocker.list_name
+                                                       or position > blocker.position)
 
-    def _admit_job(self, row: LimitedRow, about: KeySpec, flags: int, now_ms: int) -> AdmissionStep:
-        self.prefetch.admitted(row, about.queue, flags, now_ms)
-        if about.serial:
-            self.serial.admitted(row.id, about.serial, now_ms)
+    def _admit_job(self, row: LimitedRow, spec: KeySpec, flags: int, now_ms: int) -> AdmissionStep:
+        self.prefetch.admitted(row, spec.queue, flags, now_ms)
+        if spec.serial:
+            self.serial.admitted(row.id, spec.serial, now_ms)
         self._claims.drop(row.id)
         self.waiting.remove(row, admitted=True)
-        self._enter(row.id, about, flags, row.place if row.line.startswith(TENANT) else None)
-        if flags == FREE or not about.keys:
-            self.plain[row.id] = LimitedRow(row.id, ADMITTED, flags, row.about)
-        in_turn = row.line.startswith(TENANT) and self._windows[about.queue].keeps_turn(row.id)
-        return AdmissionStep(row, ADMITTED, flags, due_ms=asked_ms_of(row.place) if in_turn else 0)
+        self._enter(row.id, spec, flags, row.position if row.list_name.startswith(TENANT) else None)
+        if flags == FREE or not spec.keys:
+            self.plain[row.id] = LimitedRow(row.id, ADMITTED, flags, row.key_spec)
+        in_turn = row.list_name.startswith(TENANT) and self._windows[spec.queue].keeps_turn(row.id)
+        return AdmissionStep(row, ADMITTED, flags, due_ms=asked_ms_of(row.position) if in_turn else 0)
 
-    def _claim(self, row: LimitedRow, about: KeySpec, wait_list: str, timed: Collection[str]) -> None:
+    def _claim(self, row: LimitedRow, spec: KeySpec, wait_list: str, timed: Collection[str]) -> None:
         """Reserve the keys of a job that had its turn at one key but must now wait for another.
 
         While it waits for a time (the `timed` keys), only those and its other rate-limited keys are reserved. Reserving
         more would delay others needlessly.
         """
-        if self._may_claim(row, about):
-            keys = [one for one in about.keys if not timed or one in timed or self.capacity.limit(one).rate]
+        if self._may_claim(row, spec):
+            keys = [one for one in spec.keys if not timed or one in timed or self.capacity.limit(one).rate]
             self._claims.drop(row.id)
-            self._claims.make(row.id, {key: about.cost(key) for key in keys}, row.place, wait_list)
+            self._claims.make(row.id, {key: spec.cost(key) for key in keys}, row.position, wait_list)
 
-    def _may_claim(self, row: LimitedRow, about: KeySpec) -> bool:
+    def _may_claim(self, row: LimitedRow, spec: KeySpec) -> bool:
         """Return whether a job has had a turn at a key other than its first, where every job begins."""
-        return row.id in self._claims or key_of_list(row.line) not in {None, about.keys[0]}
+        return row.id in self._claims or key_of_list(row.list_name) not in {None, spec.keys[0]}
 
     def _serves(self, queue: str) -> bool:
         """Return whether a queue is active. Until some node reports slots, all queues count as active."""
@@ -409,7 +411,7 @@ class Admission:
             if (cost := self.waiting.next_cost(key)) > 1:
                 if self.capacity.fits(key, cost, now_ms):
                     jobs += 1
-                    yield self.waiting.blockers[key].line, 1
+                    yield self.waiting.blockers[key].list_name, 1
                 elif self.capacity.fits_rate(key, cost, now_ms) and not self._claims.any_of(key):
                     del self.waiting.open[key]
             elif room > 0 and (len(wait_lists) > 1 or has_costs):
@@ -439,49 +441,49 @@ class Admission:
 
     def _to_head(self, row: LimitedRow, now_ms: int) -> AdmissionStep:
         """Return an admitted job that could not start to the head of its wait list."""
-        about = about_of(row.about)
-        if about.serial and not about.keys:
-            return self._await_turn(row, about.serial, now_ms)
-        key = self.capacity.stops.first(about.keys, now_ms) or next(iter(about.keys), None)
-        return self.waiting.move(row, wait_list_of(about, key), position_of(about, 0))
+        spec = spec_of(row.key_spec)
+        if spec.serial and not spec.keys:
+            return self._await_turn(row, spec.serial, now_ms)
+        key = self.capacity.stops.first(spec.keys, now_ms) or next(iter(spec.keys), None)
+        return self.waiting.move(row, wait_list_of(spec, key), position_of(spec, 0))
 
-    def _enter(self, job_id: str, about: KeySpec, flags: int, position: int | None) -> None:
+    def _enter(self, job_id: str, spec: KeySpec, flags: int, position: int | None) -> None:
         """Count a job as admitted. `position` is its position in its tenant's wait list; None if it was in another.
 
         Jobs admitted from a key's list are outside the window, or they could use up all turns of a queue.
         """
-        self._inside[job_id] = about
-        self._of_queue.setdefault(about.queue, set()).add(job_id)
-        if position is not None and about.tenant is not None:
-            self._windows[about.queue].jobs[job_id] = position
-        if flags == PREFETCHED and len(about.keys) == 1:
-            self.prefetch.add(job_id, about.keys[0])
+        self._inside[job_id] = spec
+        self._of_queue.setdefault(spec.queue, set()).add(job_id)
+        if position is not None and spec.tenant is not None:
+            self._windows[spec.queue].jobs[job_id] = position
+        if flags == PREFETCHED and len(spec.keys) == 1:
+            self.prefetch.add(job_id, spec.keys[0])
             return
-        for key in about.keys:
-            self.capacity.hold(key, job_id, flags, about.cost(key))
+        for key in spec.keys:
+            self.capacity.hold(key, job_id, flags, spec.cost(key))
 
     def _take_back(self, row: LimitedRow, now_ms: int) -> None:
         """Release a ready job's keys. It counts as started only if a node took its permit."""
-        if row.place & USED and not row.place & UNTOUCHED:
+        if row.position & USED and not row.position & UNTOUCHED:
             self.capacity.count_start(row, now_ms)
         self._leave(row)
 
     def _leave(self, row: LimitedRow) -> None:
         """Remove a job from the admitted ones, and release its keys."""
-        about = self._inside.pop(row.id, None)
-        if about is None:
+        spec = self._inside.pop(row.id, None)
+        if spec is None:
             return
         self.plain.pop(row.id, None)
         if row.id in self._retried:
             self._retried.remove(row.id)
             self.waiting.later_ms = 0
         self.prefetch.left(row.id)
-        if about.serial:
-            self.serial.left(row.id, about.serial)
-        discard(self._of_queue, about.queue, row.id)
-        if about.queue in self._windows:
-            self._windows[about.queue].remove(row.id)
-        for key in about.keys:
+        if spec.serial:
+            self.serial.left(row.id, spec.serial)
+        discard(self._of_queue, spec.queue, row.id)
+        if spec.queue in self._windows:
+            self._windows[spec.queue].remove(row.id)
+        for key in spec.keys:
             self.capacity.release(key, row.id)
             if key in self.waiting.of_key:
                 self.waiting.open[key] = None

@@ -11,7 +11,7 @@ from callboard.core.limits.key_spec import COST_MAX
 from callboard.core.limits.loaded_keys import LoadedKeys
 from callboard.core.limits.permits import PENDING
 from callboard.core.limits.stops import Stops
-from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.wait_lists import spec_of
 from callboard.core.records import AdmissionView, KeyLimit, KeyRow, LimitedRow
 
 if TYPE_CHECKING:
@@ -309,7 +309,7 @@ class KeyCapacity:
 
     def count_start(self, row: LimitedRow, now_ms: int) -> None:
         """Count a job's pending start against its rate limits, as of now."""
-        for key in about_of(row.about).keys if row.place & PENDING else ():
+        for key in spec_of(row.key_spec).keys if row.position & PENDING else ():
             limit = self.limit(key)
             if (cost := self._pending.pop(key, row.id)) and limit.rate is not None:
                 self._spent.setdefault(key, RateWindow()).spend(limit, now_ms, cost)

@@ -21,7 +21,7 @@ KEY_MAX: Final = 100
 """Maximum length of a key or tenant name, in characters."""
 COST_MAX: Final = 1_000_000_000
 WEIGHT_MAX: Final = 1_000.0
-_ABOUT_MAX_BYTES: Final = 8_192
+_SPEC_MAX_BYTES: Final = 8_192
 HOW_TO_LIMIT: Final = ('give the job a key, limit="api", and set its rate or concurrency with `callboard limit --key '
                        "api --rate 2 --per 1 --running 10` or Client.limit_key")
 _RATE: Final = (r"(?i)\s*\d+(?:\.\d+)?\s*(?:/|per\b)\s*(?:\d+\s*)?"
@@ -131,21 +131,21 @@ def tenant_of(value: object) -> Tenant:
     return value if isinstance(value, Tenant) else Tenant(text(value, "tenant", KEY_MAX))
 
 
-def pack_about(about: KeySpec) -> bytes:
+def pack_key_spec(spec: KeySpec) -> bytes:
     """Encode a key spec."""
-    tenant = about.tenant and [about.tenant.name, float(about.tenant.weight)]
-    more: list[object] = [True] if about.may_wait else []
-    if about.costs:  # version 1.0 ignores the last field, but refuses an empty serial key
-        more = [False, about.serial or None, about.follows, [about.cost(key) for key in about.keys]]
-    elif about.serial:
-        more = [about.may_wait, about.serial, about.follows]
-    return encode([about.queue, list(about.keys), tenant, about.priority, *more], max_bytes=_ABOUT_MAX_BYTES,
+    tenant = spec.tenant and [spec.tenant.name, float(spec.tenant.weight)]
+    more: list[object] = [True] if spec.may_wait else []
+    if spec.costs:  # version 1.0 ignores the last field, but refuses an empty serial key
+        more = [False, spec.serial or None, spec.follows, [spec.cost(key) for key in spec.keys]]
+    elif spec.serial:
+        more = [spec.may_wait, spec.serial, spec.follows]
+    return encode([spec.queue, list(spec.keys), tenant, spec.priority, *more], max_bytes=_SPEC_MAX_BYTES,
                   what="limits")
 
 
-def unpack_about(data: bytes) -> KeySpec:
+def unpack_key_spec(data: bytes) -> KeySpec:
     """Decode a key spec. Raises CodecError if it is malformed."""
-    found: Any = decode(data, max_bytes=_ABOUT_MAX_BYTES)
+    found: Any = decode(data, max_bytes=_SPEC_MAX_BYTES)
     try:
         match found:
             case [str(queue), list(keys), tenant, int(priority), *more]:
@@ -173,3 +173,6 @@ def _costs_in(keys: Sequence[str], more: Sequence[Any]) -> tuple[tuple[str, int]
                                 if whole(cost, "a cost", 1, COST_MAX) > 1))
         case _:
             return ()
+
+
+pack_about, unpack_about = pack_key_spec, unpack_key_spec  # their names up to 1.1, for callers of `Client.store`

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.caches import transient_cache
 from callboard.core.limits.permits import ASKS, FREE, PREFETCHED
-from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.wait_lists import spec_of
 from callboard.core.records import ADMITTED, AdmissionStep, Assignment, JobState, LimitedRow, SessionId
 
 if TYPE_CHECKING:
@@ -36,8 +36,8 @@ _LEVEL_MAX: Final = 2
 @transient_cache
 def key_to_hand_over(key_spec: bytes) -> str | None:
     """Return the key that a job may take over and pass on; None unless it has exactly one and may be deferred."""
-    about = about_of(key_spec)
-    return about.keys[0] if about.may_wait and len(about.keys) == 1 else None
+    spec = spec_of(key_spec)
+    return spec.keys[0] if spec.may_wait and len(spec.keys) == 1 else None
 
 
 class KeyPrefetch:
@@ -109,9 +109,9 @@ class KeyPrefetch:
 
     def admitted(self, row: LimitedRow, queue: str, flags: int, now_ms: int) -> None:
         """Record any admitted job for the next plan, and the time if its key is transferable."""
-        if (key := key_to_hand_over(row.about)) is not None:
+        if (key := key_to_hand_over(row.key_spec)) is not None:
             self._since_ms[row.id] = now_ms
-        self.unplanned.append(Admitted(row.id, queue, row.place, key if flags == PREFETCHED else None))
+        self.unplanned.append(Admitted(row.id, queue, row.position, key if flags == PREFETCHED else None))
 
     def keep_together(self, jobs: int) -> None:
         """Route the last `jobs` admitted jobs to one pool."""
@@ -129,14 +129,14 @@ class KeyPrefetch:
     def taken_over(self, rows: Iterable[LimitedRow]) -> None:
         """Record as key holders the jobs that the store no longer shows as prefetched."""
         for row in rows:
-            if row.place != PREFETCHED and (key := self.remove(row.id)) is not None:
+            if row.position != PREFETCHED and (key := self.remove(row.id)) is not None:
                 self._capacity.hold(key, row.id, FREE)
 
     def promote(self, rows: Mapping[str, LimitedRow], now_ms: int) -> list[AdmissionStep]:
         """Give the oldest prefetched jobs any free key capacity that no node has handed over."""
         steps = [AdmissionStep(rows[job_id], ADMITTED, FREE) for key in self.keys if not self._capacity.has_rate(key)
                  for job_id in islice(self.of(key), max(0, self._capacity.room(key, now_ms))) if job_id in rows]
-        self.taken_over(step.row._replace(place=step.place) for step in steps)
+        self.taken_over(step.row._replace(position=step.position) for step in steps)
         return steps
 
     def maximum(self, key: str, now_ms: int) -> int:
@@ -153,10 +153,10 @@ class KeyPrefetch:
 
     def released(self, row: LimitedRow, state: JobState, awaited: Collection[str], now_ms: int) -> None:
         """Adjust a key's target number of prefetched jobs when a job releases it, if the key is `awaited` by others."""
-        key = key_to_hand_over(row.about)
+        key = key_to_hand_over(row.key_spec)
         if key is None or key not in awaited:
             return
-        if row.place & ASKS:  # it waited on a node without getting the key
+        if row.position & ASKS:  # it waited on a node without getting the key
             self.want(key, 0)
             return
         most = self._capacity.limit(key).running if self.wanted(key) else self.maximum(key, now_ms)

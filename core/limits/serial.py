@@ -14,7 +14,7 @@ from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.loaded_keys import LoadedKeys
-from callboard.core.limits.wait_lists import NO_TICKET, about_of
+from callboard.core.limits.wait_lists import NO_TICKET, spec_of
 from callboard.core.records import Ticket
 
 if TYPE_CHECKING:
@@ -151,7 +151,7 @@ class SerialKeys:
         batch: list[tuple[LimitedRow, Ticket]] = []
         earlier = iter(list(self._tickets.get(key, ())))
         for row in rows:
-            if row.id in admitted or (row.id in self._keys and row.place >= NO_TICKET):
+            if row.id in admitted or (row.id in self._keys and row.position >= NO_TICKET):
                 self._later.append(key)  # it reuses the id of a purged job, whose end is not processed yet
                 break
             # Tickets are served in their order, and before any job that has none.
@@ -164,16 +164,16 @@ class SerialKeys:
 
     def _may_follow(self, first: LimitedRow, row: LimitedRow, followers: int) -> bool:
         """Return whether a job may join the batch: both need nothing else, and are assigned together."""
-        head, about = about_of(first.about), about_of(row.about)
-        return (about.may_wait and not (about.keys or about.tenant or head.keys or head.tenant)
-                and (about.queue, about.priority) == (head.queue, head.priority)
-                and followers <= self.spare.get(about.queue, 0))
+        head, spec = spec_of(first.key_spec), spec_of(row.key_spec)
+        return (spec.may_wait and not (spec.keys or spec.tenant or head.keys or head.tenant)
+                and (spec.queue, spec.priority) == (head.queue, head.priority)
+                and followers <= self.spare.get(spec.queue, 0))
 
     def _issue(self, key: str, row: LimitedRow) -> int:
         """Issue a ticket numbered near the push time, so that a returning follower still shows its age."""
         tickets = self._tickets.setdefault(key, {})
         self._keys[row.id] = key
-        return tickets.setdefault(row.id, max(row.place - NO_TICKET, next(reversed(tickets.values()), 0) + 1))
+        return tickets.setdefault(row.id, max(row.position - NO_TICKET, next(reversed(tickets.values()), 0) + 1))
 
     def admitted(self, job_id: str, key: str, now_ms: int) -> None:
         """Count a job into its key's batch."""

@@ -9,7 +9,7 @@ from callboard.core.limits.handover import chains_of
 from callboard.core.limits.permits import ASKS, FREE, GAVE, PENDING, PREFETCHED, USED, Start, start_of, without_permit
 from callboard.core.limits.prefetch import key_to_hand_over
 from callboard.core.limits.stored_admission import HOLDS, STARTED, holds_of, put_flags
-from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.wait_lists import spec_of
 from callboard.core.storage.change_feed import LIMITED
 
 if TYPE_CHECKING:
@@ -43,23 +43,23 @@ def take_permits(store: KvStore, jobs: Sequence[TakenJob], overdue: Container[To
     asked: list[tuple[Token, Start, Change]] = []
     for job in jobs:
         entry = entries.get(job.id)
-        start = Start.NOW if entry is None else start_of(entry.place, once=job.at_most_once)
+        start = Start.NOW if entry is None else start_of(entry.position, once=job.at_most_once)
         key = None if entry is None else key_to_hand_over(entry.data)
-        about = about_of(b"" if entry is None else entry.data)
-        if start is Start.FOLLOW and about.follows and job.token not in overdue:
-            leave.serial.append((job.token, about.serial, about.follows))
+        spec = spec_of(b"" if entry is None else entry.data)
+        if start is Start.FOLLOW and spec.follows and job.token not in overdue:
+            leave.serial.append((job.token, spec.serial, spec.follows))
         elif start is Start.FOLLOW and key is not None and job.token not in overdue:
             leave.prefetched.append((job.token, key))
         elif entry is not None and start is not Start.NOW:
-            flags = put_flags(job.id, entry.place | (USED if start is Start.TAKE else ASKS))
+            flags = put_flags(job.id, entry.position | (USED if start is Start.TAKE else ASKS))
             change = Change([flags], [Expect(HOLDS, job.id, entry.version)], run=(job.id, job.token))
             asked.append((job.token, start, change))
-        elif entry is not None and entry.place & PENDING:
+        elif entry is not None and entry.position & PENDING:
             leave.counted.append((job.token, ABSENT))
         else:
             leave.free.append(job.token)
             leave.holders.extend([] if key is None else [(job.token, key)])
-            leave.serial.extend([(job.token, about.serial, "")] if about.serial else [])
+            leave.serial.extend([(job.token, spec.serial, "")] if spec.serial else [])
     if asked:
         written = store.apply_changes([change for _, _, change in asked])
         for (token, start, _), done in zip(asked, written.done, strict=True):
@@ -87,9 +87,9 @@ def hand_over(store: KvStore, handovers: Iterable[Handover]) -> None:
 
 def _handover(chain: Sequence[Held], entries: Mapping[str, KvEntry]) -> Change:
     """Return the change for one chain. A job whose key was stopped meanwhile still runs, but can't start again."""
-    flags = {run.id: without_permit(entries[run.id].place) | GAVE for run in chain[:-1] if run.id in entries}
+    flags = {run.id: without_permit(entries[run.id].position) | GAVE for run in chain[:-1] if run.id in entries}
     if (taker := entries.get(chain[-1].id)) is not None:
-        flags[taker.id] = FREE if taker.place == PREFETCHED else taker.place & ~ASKS
+        flags[taker.id] = FREE if taker.position == PREFETCHED else taker.position & ~ASKS
     return Change([put_flags(*one) for one in flags.items()],
                   [Expect(HOLDS, job_id, entries[job_id].version) for job_id in flags],
                   run=(chain[0].id, chain[0].token))

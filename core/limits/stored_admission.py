@@ -59,7 +59,7 @@ if TYPE_CHECKING:
     from callboard.core.records import AdmissionStep, Epoch
 
 HOLDS: Final = "holds"
-"""An admitted job. The data is `LimitedRow.about`, and the position holds the flags of `core/limits/permits.py`."""
+"""An admitted job. The data is `LimitedRow.key_spec`, and the position holds the flags of `core/limits/permits.py`."""
 PREFETCH_TOPIC: Final = "successors"
 """The topic that is notified when the leader or an operator changes a prefetched job's flags."""
 STARTED: Final = JobState.ASSIGNED
@@ -110,11 +110,11 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
         return AdmissionView(
             _rows(admitted), dict(lengths), keys_in(limits, () if lacks_windows else windows, stops),
             hold_guard(ADMISSION_GUARD, guard).version, () if lacks_tickets else tuple(sorted(tickets_in(tickets))),
-            later[0].place if later else 0, lacks_limits, lacks_windows, lacks_tickets)
+            later[0].position if later else 0, lacks_limits, lacks_windows, lacks_tickets)
 
-    def first_waiters(self, line: str, limit: int) -> tuple[LimitedRow, ...]:
+    def first_waiters(self, list_name: str, limit: int) -> tuple[LimitedRow, ...]:
         """Return the first jobs of a wait list."""
-        return heads_of(self, [(line, limit)])[0]
+        return heads_of(self, [(list_name, limit)])[0]
 
     def holders(self, job_ids: Sequence[str]) -> tuple[LimitedRow, ...]:
         """Return those of up to 1,000 jobs that hold their keys, in any order."""
@@ -157,16 +157,17 @@ def admission_changes(version: int, acks: Sequence[int], steps: Sequence[Admissi
     """Return the changes of `AdmissionStore.apply_admission`."""
     guard = (Expect(GUARD, ADMISSION_GUARD, version),)
     own = Change([move_guard(ADMISSION_GUARD), *(put_spent(key, data) for key, data in spent.items())], guard)
-    gone = [step for step in steps if step.line == GONE]
+    gone = [step for step in steps if step.list_name == GONE]
     drops = [*(Drop(HOLDS, step.row.id) for step in gone), *(Drop(TURN, step.row.id) for step in gone if step.ticket)]
     kept = [put_ticket(step.placeholder) for step in gone if step.placeholder]
-    return (Change([*drops, *kept], guard), *(_change(step, guard) for step in steps if step.line != GONE),
+    return (Change([*drops, *kept], guard), *(_change(step, guard) for step in steps if step.list_name != GONE),
             Change(expects=guard, acks=acks), own)
 
 
 def admission_receipt(steps: Sequence[AdmissionStep], written: WriteResult) -> AdmissionReceipt:
     """Interpret the result of `admission_changes`."""
-    gone, others = [step for step in steps if step.line == GONE], [step for step in steps if step.line != GONE]
+    gone, others = [step for step in steps if step.list_name == GONE], [step
+                                                                        for step in steps if step.list_name != GONE]
     moved = [*(gone if written.done[0] else ()), *compress(others, written.done[1:])]
     return AdmissionReceipt(frozenset(step.row.id for step in moved), written.ready,
                             written.version if written.done[-1] else None)
@@ -178,7 +179,7 @@ def _all_holds(store: KvStore) -> tuple[KvEntry, ...]:
     found = {entry.id: entry for page in scan(store, HOLDS, HOLDS_MAX) for entry in page}
     if len(found) < total:  # new flags moved one behind the cursor, and without it a limit could be exceeded
         return store.read_entries([InList(HOLDS)]).entries[0]
-    return tuple(sorted(found.values(), key=lambda entry: (entry.place, entry.id)))
+    return tuple(sorted(found.values(), key=lambda entry: (entry.position, entry.id)))
 
 
 def _set_beside_stops(key: str, limit: KeyLimit | None, found: Found) -> tuple[Change, None]:
@@ -191,14 +192,14 @@ def _set_beside_stops(key: str, limit: KeyLimit | None, found: Found) -> tuple[C
 def heads_of(store: WaitListStore, wanted: Sequence[tuple[str, int]]) -> list[tuple[LimitedRow, ...]]:
     """Read the heads of several wait lists, given as (list, count), in one request."""
     found = store.read_wait_lists([ListHead(*one) for one in wanted]).heads
-    return [tuple(LimitedRow(one.id, wait_list, one.place, one.gate or b"") for one in first)
+    return [tuple(LimitedRow(one.id, wait_list, one.position, one.key_spec or b"") for one in first)
             for (wait_list, _), first in zip(wanted, found, strict=True)]
 
 
 def heads_in(found: Iterable[Sequence[KvEntry]]) -> dict[str, tuple[LimitedRow, ...]]:
     """Return the answers to `Waiters` by wait list. The leader's wake-ups may have reordered the delayed jobs since."""
-    return {head[0].line: tuple(LimitedRow(one.id, one.line, one.place, one.data) for one in head)
-            for head in found if head and head[0].line != ADMIT_LATER}
+    return {head[0].list_name: tuple(LimitedRow(one.id, one.list_name, one.position, one.data) for one in head)
+            for head in found if head and head[0].list_name != ADMIT_LATER}
 
 
 def begun_among(store: KvStore, job_ids: Sequence[str]) -> set[str]:
@@ -219,14 +220,14 @@ def holds_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, KvEntry]:
             for entry in store.read_entries([ByIds(HOLDS, part)]).entries[0]}
 
 
-def put_holds(job_id: str, about: bytes, flags: int = FREE) -> Put:
+def put_holds(job_id: str, key_spec: bytes, flags: int = FREE) -> Put:
     """Return the write that records a job's admission."""
-    return Put(HOLDS, job_id, about, place=flags)
+    return Put(HOLDS, job_id, key_spec, position=flags)
 
 
 def put_flags(job_id: str, flags: int) -> Put:
     """Return the write that replaces a job's flags, if it is admitted."""
-    return Put(HOLDS, job_id, None, place=flags)
+    return Put(HOLDS, job_id, None, position=flags)
 
 
 def topics_for(flags: int) -> tuple[str, ...]:
@@ -257,7 +258,7 @@ def put_spent(key: str, spent: bytes) -> Put:
 
 
 def _put_window(key: str, data: bytes | None, ends_ms: int) -> Put:
-    return Put(SPENT, key, data, place=max(0, min(ends_ms, NUMBER_MAX >> 1)))
+    return Put(SPENT, key, data, position=max(0, min(ends_ms, NUMBER_MAX >> 1)))
 
 
 def read_capacity(store: KvStore, keys: Sequence[str], *, with_limits: bool) -> tuple[KeyRow, ...]:
@@ -284,18 +285,18 @@ def _change(step: AdmissionStep, guard: Sequence[Expect]) -> Change:
 
 
 def _move(step: AdmissionStep, guard: Sequence[Expect]) -> Change:
-    job_id, was, flags, about = step.row
-    if step.line == ADMITTED == was:
-        return Change([put_flags(job_id, step.place)], guard, notify=topics_for(flags))
-    if step.line == ADMITTED:
-        admit = Move(job_id, Event.ADMIT, needed=True, leaves=was, place=step.due_ms)
-        return Change([put_holds(job_id, about, step.place)], guard, moves=[admit])
-    back = Move(job_id, Event.REQUEUE, needed=True, leaves=was, line=step.line, place=step.place)
+    job_id, was, flags, key_spec = step.row
+    if step.list_name == ADMITTED == was:
+        return Change([put_flags(job_id, step.position)], guard, notify=topics_for(flags))
+    if step.list_name == ADMITTED:
+        admit = Move(job_id, Event.ADMIT, needed=True, leaves=was, position=step.due_ms)
+        return Change([put_holds(job_id, key_spec, step.position)], guard, moves=[admit])
+    back = Move(job_id, Event.REQUEUE, needed=True, leaves=was, list_name=step.list_name, position=step.position)
     return Change([Drop(HOLDS, job_id)] if was == ADMITTED else [], guard, moves=[back])
 
 
 def _rows(entries: Sequence[KvEntry]) -> tuple[LimitedRow, ...]:
-    return tuple(LimitedRow(entry.id, ADMITTED, entry.place, entry.data) for entry in entries)
+    return tuple(LimitedRow(entry.id, ADMITTED, entry.position, entry.data) for entry in entries)
 
 
 def keys_in(limits: Sequence[KvEntry], spent: Sequence[KvEntry], stops: Sequence[KvEntry]) -> tuple[KeyRow, ...]:
@@ -323,9 +324,9 @@ def stop_in(entry: KvEntry) -> KeyStop:
     """Decode a stop. An unreadable entry still stops its key."""
     match _decoded(entry.data):
         case [str(reason), str(by), int(since_ms), *_]:
-            return KeyStop(entry.id, entry.place or None, reason, by, since_ms)
+            return KeyStop(entry.id, entry.position or None, reason, by, since_ms)
         case _:
-            return KeyStop(entry.id, entry.place or None, "its stored entry can't be read")
+            return KeyStop(entry.id, entry.position or None, "its stored entry can't be read")
 
 
 def _decoded(data: bytes) -> Any:
@@ -356,7 +357,7 @@ def put_ticket(ticket: Ticket) -> Put:
 
 def tickets_in(entries: Iterable[KvEntry]) -> list[Ticket]:
     """Decode tickets."""
-    return [Ticket(entry.id, entry.data.decode(errors="replace"), entry.place) for entry in entries]
+    return [Ticket(entry.id, entry.data.decode(errors="replace"), entry.position) for entry in entries]
 
 
 def tickets_of(store: KvStore, job_ids: Sequence[str]) -> list[Ticket]:
@@ -384,7 +385,8 @@ def job_with_turn(store: _Store, key: str) -> str | None:
 def jobs_with_tickets(store: _Store, key: str) -> list[str]:
     """Return the job that has a key's turn, and then its followers."""
     own, hashed = store.read_entries([InList(TURN, _list_of(key)), InList(TURN, hashed_list_of(key), IDS_MAX)]).entries
-    ids = [one.job_id for one in tickets_in(sorted([*own, *hashed], key=lambda entry: entry.place)) if one.key == key]
+    ids = [one.job_id
+           for one in tickets_in(sorted([*own, *hashed], key=lambda entry: entry.position)) if one.key == key]
     states = states_of(store, ids)
     return [job_id.removesuffix(KEPT) for job_id in ids if job_id.endswith(KEPT) or states.get(job_id) in LIVE]
 

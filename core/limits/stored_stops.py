@@ -32,7 +32,7 @@ from callboard.core.limits.stored_admission import (
     topics_for,
     write_limit,
 )
-from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.wait_lists import spec_of
 from callboard.core.messages import Done, StopKey
 from callboard.core.records import KeyStop
 from callboard.core.storage.job_states import IDS_MAX
@@ -114,7 +114,7 @@ def _stop(order: StopKey, found: Found) -> tuple[Change | None, Done]:
     stops[stop.key] = stop
     if len(stops) > STOPS_MAX:
         raise InvalidArgument(f"{STOPS_MAX:,} keys are stopped already: start some, or stop a key prefix, as account:*")
-    put = Put(STOP, stop.key, encode([stop.reason, stop.by, now_ms], what="a key's stop"), place=until_ms or 0)
+    put = Put(STOP, stop.key, encode([stop.reason, stop.by, now_ms], what="a key's stop"), position=until_ms or 0)
     return _change(found, stops, put, move_guard(ADMISSION_GUARD)), Done(1)
 
 
@@ -147,10 +147,10 @@ def _take_leaves(store: KvStore, stop: KeyStop) -> None:
 
     A concurrent write to an entry means that a node or the leader has already taken that permit.
     """
-    for entries in admitted_pages(store, lambda about: any(map(stop.covers, about.keys))):
+    for entries in admitted_pages(store, lambda spec: any(map(stop.covers, spec.keys))):
         store.apply_changes(
-            [Change([put_flags(entry.id, without_permit(entry.place) | UNTOUCHED * (not entry.place & USED))],
-                    [Expect(HOLDS, entry.id, entry.version)], notify=topics_for(entry.place)) for entry in entries],
+            [Change([put_flags(entry.id, without_permit(entry.position) | UNTOUCHED * (not entry.position & USED))],
+                    [Expect(HOLDS, entry.id, entry.version)], notify=topics_for(entry.position)) for entry in entries],
             durable=True)
 
 
@@ -161,6 +161,6 @@ def admitted_pages(store: KvStore, wanted: Callable[[KeySpec], bool]) -> Iterato
     rest = (page for _ in range(2 if len(first) == IDS_MAX else 0) for page in scan(store, HOLDS, IDS_MAX))
     seen: set[str] = set()
     for page in chain([first], rest):
-        if entries := {entry.id: entry for entry in page if entry.id not in seen and wanted(about_of(entry.data))}:
+        if entries := {entry.id: entry for entry in page if entry.id not in seen and wanted(spec_of(entry.data))}:
             seen.update(entries)
             yield list(entries.values())

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.caches import transient_cache
 from callboard.core.definitions.options import PRIORITY_MAX
 from callboard.core.errors import CodecError
-from callboard.core.limits.key_spec import KeySpec, unpack_about
+from callboard.core.limits.key_spec import KeySpec, unpack_key_spec
 from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
 
 if TYPE_CHECKING:
@@ -31,22 +31,22 @@ NO_TICKET: Final = _PRIORITY_MS
 
 
 @transient_cache
-def about_of(key_spec: bytes) -> KeySpec:
+def spec_of(key_spec: bytes) -> KeySpec:
     """Decode a job's key spec. An unreadable one counts as empty, so that it blocks no other job."""
     try:
-        return unpack_about(key_spec)
+        return unpack_key_spec(key_spec)
     except CodecError:
         return KeySpec("")
 
 
 def tenant_and_keys(key_spec: bytes | None) -> tuple[str | None, tuple[str, ...]]:
     """Return the name of a job's tenant, or None, and its keys."""
-    return (None, ()) if key_spec is None else (_tenant_in(key_spec), about_of(key_spec).keys)
+    return (None, ()) if key_spec is None else (_tenant_in(key_spec), spec_of(key_spec).keys)
 
 
 def serial_key(key_spec: bytes | None) -> str | None:
     """Return a job's serial key, if it has one."""
-    return None if key_spec is None else about_of(key_spec).serial or None
+    return None if key_spec is None else spec_of(key_spec).serial or None
 
 
 def serial_of_list(wait_list: str) -> str | None:
@@ -61,15 +61,15 @@ def is_of_tenant(key_spec: bytes | None, tenant: str) -> bool:
 
 @transient_cache
 def _tenant_in(key_spec: bytes) -> str | None:
-    tenant = about_of(key_spec).tenant
+    tenant = spec_of(key_spec).tenant
     return None if tenant is None else tenant.name
 
 
-def wait_list_of(about: KeySpec, key: str | None) -> str:
+def wait_list_of(spec: KeySpec, key: str | None) -> str:
     """Return the list in which a job waits for a key or, without one, for its tenant's turn."""
     if key is not None:
-        return KEY + key if about.tenant is None else f"{SHARE}{len(key)} {key}{about.tenant.name}"
-    return f"{TENANT}{about.queue} {about.tenant.name if about.tenant else ''}"
+        return KEY + key if spec.tenant is None else f"{SHARE}{len(key)} {key}{spec.tenant.name}"
+    return f"{TENANT}{spec.queue} {spec.tenant.name if spec.tenant else ''}"
 
 
 @transient_cache
@@ -102,9 +102,9 @@ def resting_queue(wait_list: str) -> str | None:
     return wait_list.removeprefix(RESTS) if wait_list.startswith(RESTS) else None
 
 
-def position_of(about: KeySpec, asked_ms: int) -> int:
+def position_of(spec: KeySpec, asked_ms: int) -> int:
     """Return a job's position in its wait list, lowest first: by priority, then by arrival time."""
-    return (PRIORITY_MAX - about.priority) * _PRIORITY_MS + asked_ms
+    return (PRIORITY_MAX - spec.priority) * _PRIORITY_MS + asked_ms
 
 
 def asked_ms_of(position: int) -> int:
@@ -120,12 +120,12 @@ def first_wait_list(key_spec: bytes, delay_ms: int) -> tuple[str, int]:
         key_spec: The encoded key spec, as in `NewJob`.
         delay_ms: The delay until the job may start.
     """
-    about = about_of(key_spec)
-    if about.serial and delay_ms <= 0:
-        return SERIAL + about.serial, NO_TICKET
-    if delay_ms > 0 or not (about.keys or about.tenant):
+    spec = spec_of(key_spec)
+    if spec.serial and delay_ms <= 0:
+        return SERIAL + spec.serial, NO_TICKET
+    if delay_ms > 0 or not (spec.keys or spec.tenant):
         return ADMIT_LATER, delay_ms
-    return wait_list_of(about, None if about.tenant else about.keys[0]), position_of(about, 0)
+    return wait_list_of(spec, None if spec.tenant else spec.keys[0]), position_of(spec, 0)
 
 
 class Joined(NamedTuple):

@@ -144,7 +144,7 @@ def put_counts(crowds: Sequence[WaiterGroup], tenants: Sequence[TenantWait], now
     rows = [[one.name, one.jobs, one.keys, dict(one.wait_lists)] for one in crowds]
     whose = [[one.name, one.jobs, [list(part) for part in one.parts]] for one in tenants]
     return Put(WAITER_COUNTS, _NOW, encode([rows, whose], max_bytes=_MAX_BYTES, what="the count of who waits"),
-               place=now_ms)
+               position=now_ms)
 
 
 def tenants_in(entry: KvEntry) -> tuple[TenantWait, ...] | None:

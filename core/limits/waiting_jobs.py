@@ -11,10 +11,10 @@ from callboard.core.limits.wait_lists import (
     KEY,
     RESTS,
     TENANT,
-    about_of,
     key_of_list,
     queue_of_list,
     serial_of_list,
+    spec_of,
     wait_list_of,
 )
 from callboard.core.records import AdmissionStep, AdmissionView, LimitedRow
@@ -165,11 +165,11 @@ class WaitingJobs:
 
     def block(self, key: str, row: LimitedRow) -> None:
         """Keep a key for the first job of one of its lists, if that costs more than 1 and it is the list's turn."""
-        cost, shares = about_of(row.about).cost(key), self.key_shares.get(key)
-        had_turn = self._unblock_list(row.line)
+        cost, shares = spec_of(row.key_spec).cost(key), self.key_shares.get(key)
+        had_turn = self._unblock_list(row.list_name)
         if cost > 1 and shares is not None:
-            shares.record_cost(row.line, cost)
-            if had_turn or (key not in self.blockers and shares.is_next(row.line)):
+            shares.record_cost(row.list_name, cost)
+            if had_turn or (key not in self.blockers and shares.is_next(row.list_name)):
                 self.unblock(row.id)
                 self.blockers[key], self._blocked_keys[row.id] = row, key
 
@@ -182,14 +182,14 @@ class WaitingJobs:
     def _unblock_list(self, wait_list: str, position: int = 0) -> bool:
         """Reopen a key that is kept for a job of this list at or behind `position`, and return whether one was."""
         blocker = self.blockers.get(key_of_list(wait_list) or "") if self.blockers else None
-        if blocker is None or blocker.line != wait_list or blocker.place < position:
+        if blocker is None or blocker.list_name != wait_list or blocker.position < position:
             return False
         self.unblock(blocker.id)
         return True
 
     def next_cost(self, key: str) -> int:
         """Return the cost that must fit before anything starts under a key."""
-        return about_of(self.blockers[key].about).cost(key) if key in self.blockers else 1
+        return spec_of(self.blockers[key].key_spec).cost(key) if key in self.blockers else 1
 
     def has_costs(self, key: str, cost: int = 1) -> bool:
         """Return whether jobs wait for a key, and this cost or one seen there is above 1."""
@@ -219,7 +219,7 @@ class WaitingJobs:
         self.remove(row)
         self.add(wait_list, position, 1)
         if (key := key_of_list(wait_list)) is not None:
-            self.key_shares[key].record_cost(wait_list, about_of(row.about).cost(key))
+            self.key_shares[key].record_cost(wait_list, spec_of(row.key_spec).cost(key))
         return AdmissionStep(row, wait_list, position)
 
     def add(self, wait_list: str, position: int, jobs: int) -> None:
@@ -267,15 +267,15 @@ class WaitingJobs:
 
     def remove(self, row: LimitedRow, *, admitted: bool = False) -> None:
         """Count a job out of its wait list, and charge its tenant: a turn in the queue or, if admitted, its costs."""
-        wait_list, about = row.line, about_of(row.about)
-        weight = 1.0 if about.tenant is None or wait_list.startswith(KEY) else about.tenant.weight
+        wait_list, spec = row.list_name, spec_of(row.key_spec)
+        weight = 1.0 if spec.tenant is None or wait_list.startswith(KEY) else spec.tenant.weight
         if wait_list.startswith(TENANT):
             self.queue_shares[queue_of_list(wait_list)].had_turn(wait_list, weight)
-        for key in about.keys if admitted else ():
+        for key in spec.keys if admitted else ():
             if key in self.key_shares and key == key_of_list(wait_list):
-                self.key_shares[key].had_turn(wait_list, weight, about.cost(key))
+                self.key_shares[key].had_turn(wait_list, weight, spec.cost(key))
             elif self.has_costs(key):
-                self.key_shares[key].had_turn(wait_list_of(about, key), weight, about.cost(key))
+                self.key_shares[key].had_turn(wait_list_of(spec, key), weight, spec.cost(key))
         self._unblock_list(wait_list)
         if self.lengths[wait_list] <= 1:
             self._drop(wait_list)

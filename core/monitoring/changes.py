@@ -178,7 +178,7 @@ def read_changes(store: KvStore, first_ms: int = 0, last_ms: int = NUMBER_MAX) -
     """Return the last week's changes between two times, inclusive, in one read."""
     found = store.read_entries([InList(CHANGE, category, CATEGORY_CHANGES_MAX + _DROPS_MAX, first_ms, last_ms)
                                 for category in _CATEGORIES])
-    entries = [entry for listed in found.entries for entry in listed if entry.place > found.now_ms - KEPT_MS]
+    entries = [entry for listed in found.entries for entry in listed if entry.position > found.now_ms - KEPT_MS]
     changes = [one for entry in entries if (one := _changed(entry, found.now_ms)) is not None]
     return Changes(found.now_ms, tuple(sorted(changes, key=lambda one: one.at_ms)), len(entries) - len(changes))
 
@@ -202,7 +202,7 @@ def _write(store: KvStore, changed: Changed, joined: Callable[[Changed | None, i
         if is_new:
             one = one._replace(at_ms=found.now_ms if last is None else max(found.now_ms, last.at_ms + 1))
             if entry is not None:
-                writes.append(Put(CHANGE, f"{name}:{entry.version}", entry.data, entry.line, entry.place))
+                writes.append(Put(CHANGE, f"{name}:{entry.version}", entry.data, entry.list_name, entry.position))
         writes.append(Put(CHANGE, name, _packed(one._replace(last_ms=found.now_ms)), category, one.at_ms))
         return Change(writes, [Expect(CHANGE, name, ABSENT if entry is None else entry.version)]), is_new
 
@@ -217,8 +217,8 @@ def _trim(store: KvStore, category: str) -> None:
     sweeps: list[Sweep] = []
     for one, oldest in zip(_CATEGORIES, found.entries, strict=True):
         over = oldest[:max(0, found.lengths.get(one, 0) - CATEGORY_CHANGES_MAX)]
-        last = max([found.now_ms - KEPT_MS, *(entry.place for entry in over)])
-        if oldest and oldest[0].place <= last:
+        last = max([found.now_ms - KEPT_MS, *(entry.position for entry in over)])
+        if oldest and oldest[0].position <= last:
             sweeps.append(Sweep(CHANGE, one, last))
     if sweeps:
         store.apply_changes([Change(sweeps)])
@@ -226,7 +226,7 @@ def _trim(store: KvStore, category: str) -> None:
 
 def erased(names: Collection[str], names_customer: Callable[[str], bool], entry: KvEntry) -> bytes | None:
     """Return a change's data without the name of a customer's API token; None if its key or cron entry is named."""
-    if (one := _changed(entry, entry.place)) is None:
+    if (one := _changed(entry, entry.position)) is None:
         return entry.data
     if one.about in names and not {"key", "name"}.isdisjoint(one.fields):
         return None
@@ -242,7 +242,7 @@ def _packed(one: Changed) -> bytes:
 
 def _changed(entry: KvEntry, now_ms: int) -> Changed | None:
     """Decode an entry. Return None, which readers count, if it is malformed or dated far in the future."""
-    if entry.place > now_ms + _AHEAD_MAX_MS:
+    if entry.position > now_ms + _AHEAD_MAX_MS:
         return None
     with suppress(CodecError):
         match decode(entry.data, max_bytes=_DATA_MAX_BYTES):
@@ -251,7 +251,7 @@ def _changed(entry: KvEntry, now_ms: int) -> Changed | None:
                 names = tuple(one for one in cast("list[object]", nodes) if isinstance(one, str))
                 was = None if before is None else _plain(cast("dict[object, object]", before))
                 return Changed(what, about, by, _plain(cast("dict[object, object]", fields)), was, number, names,
-                               entry.place, since_ms, last_ms)
+                               entry.position, since_ms, last_ms)
             case _:
                 pass
     return None

@@ -15,7 +15,7 @@ from callboard.core.kv.kinds import SAGA, WAKES
 from callboard.core.kv.values import NUMBER_MAX, InList
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import load_tickets
-from callboard.core.limits.wait_lists import about_of, serial_of_list
+from callboard.core.limits.wait_lists import serial_of_list, spec_of
 from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring.waits import read_keys
 from callboard.core.records import JobState, ListHead, PageMark
@@ -44,7 +44,7 @@ def demand(store: JobStore, queues: Sequence[str] | None, has_leader: Callable[[
         return jobs
     waiting = {one.queue for one in counts if one.delayed and not one.paused and one.queue not in closed}
     now_ms = store.store_now_ms()
-    timed = [[one.queue for one in head if one.place <= now_ms]
+    timed = [[one.queue for one in head if one.position <= now_ms]
              for head in store.read_wait_lists([ListHead(LATER, PAGE_MAX), ListHead(ADMIT_LATER, PAGE_MAX)]).heads]
     ticks = [row for row in store.schedules() if _is_tick_due(row, now_ms)]
     debounced = debounce.due_queues(store, PAGE_MAX)
@@ -84,22 +84,23 @@ def _awaits_admission(store: JobStore, queues: Collection[str]) -> bool:
     for _ in range(_PAGES_MAX):
         page = store.in_order(JobState.WAITING, only, _PAGE, mark)
         jobs = [job for job in page.jobs
-                if job.queue in queues and job.line.startswith(FOR_ADMISSION) and job.line != ADMIT_LATER]
+                if job.queue in queues and job.list_name.startswith(FOR_ADMISSION) and job.list_name != ADMIT_LATER]
         if jobs and _any_admissible(store, jobs):
             return True
-        if (mark := page.next) is None or not mark.line.startswith(FOR_ADMISSION):
+        if (mark := page.next) is None or not mark.list_name.startswith(FOR_ADMISSION):
             return False
-        if mark.line == ADMIT_LATER or (jobs and jobs[-1].line == mark.line):  # the rest of that list is held too
-            mark = PageMark(NUMBER_MAX, 0, mark.line)
+        # The rest of that list is held too.
+        if mark.list_name == ADMIT_LATER or (jobs and jobs[-1].list_name == mark.list_name):
+            mark = PageMark(NUMBER_MAX, 0, mark.list_name)
     return True
 
 
 def _any_admissible(store: JobStore, jobs: Sequence[JobRecord]) -> bool:
     """Return False if each job has a stopped or throttled key, or follows a job that has its serial key's turn."""
-    serials = sorted({key for job in jobs if (key := serial_of_list(job.line))})
+    serials = sorted({key for job in jobs if (key := serial_of_list(job.list_name))})
     tickets = load_tickets(store, None, serials, ()) if serials else []
     turns = {one.key: one.job_id for one in reversed(tickets)}
-    needs = [about_of(job.gate or b"").keys for job in jobs
-             if turns.get(serial_of_list(job.line) or "", job.id) == job.id]
+    needs = [spec_of(job.key_spec or b"").keys for job in jobs
+             if turns.get(serial_of_list(job.list_name) or "", job.id) == job.id]
     known = read_keys(store, (key for keys in needs for key in keys))
     return any(all(known.why(key) is HoldReason.LIMIT for key in keys) for keys in needs)

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 
     from callboard.core.durable.approvals import Prompt
     from callboard.core.durable.events import Answer
+    from callboard.core.durable.history_format import StepRecord
     from callboard.core.durable.job_warnings import JobWarning
-    from callboard.core.durable.memory import StepRecord
     from callboard.core.records import JobRecord, RunRecord, Token
 
 _OPEN_STATES: Final = {"event": "awaited", "first": "awaited", "take": "awaited", "undo": "registered",
@@ -69,14 +69,14 @@ class History(NamedTuple):
 
     Attributes:
         left_out: Sentences that explain which data is missing and why.
-        memory: The stored entries that it was built from.
+        stored: The stored entries that it was built from.
         error: Why those can't be read.
     """
 
     entries: tuple[Entry, ...]
     left_out: tuple[str, ...]
     warnings: tuple[JobWarning, ...] = ()
-    memory: Mapping[str, bytes] = {}
+    stored: Mapping[str, bytes] = {}
     error: CodecError | None = None
 
 
@@ -171,7 +171,7 @@ def _moments(job: JobRecord) -> Iterator[Moment]:
     elif is_asleep(job):
         if (at_ms := wakes_ms(job)) is not None:
             yield Moment(at_ms, "due", text="it wakes up then at the latest")
-    elif job.state is JobState.DELAYED and not is_unroutable(job.line):
+    elif job.state is JobState.DELAYED and not is_unroutable(job.list_name):
         yield Moment(job.due_ms, "due", text="to come, unless that instant has passed")
 
 

@@ -83,7 +83,7 @@ class JobFilter(NamedTuple):
                 and (self.name in (None, job.name) or (self.version is not None and self.name == name))
                 and (self.since_ms is None or self.since_ms <= job.pushed_ms)
                 and (self.until_ms is None or job.pushed_ms < self.until_ms)
-                and (self.tenant is None or is_of_tenant(job.gate, self.tenant))
+                and (self.tenant is None or is_of_tenant(job.key_spec, self.tenant))
                 and (self.tag is None or self.tag in tags_of(job)))
 
 

@@ -250,12 +250,12 @@ class History:
 
 def minute_put(report: MinuteEntry) -> Put:
     """Return the write that stores one reporter's minute."""
-    return Put(MINUTE, f"{report.minute}:{report.part}", report.data, place=report.minute)
+    return Put(MINUTE, f"{report.minute}:{report.part}", report.data, position=report.minute)
 
 
 def minute_entry(entry: KvEntry) -> MinuteEntry:
     """Parse a stored minute."""
-    return MinuteEntry(entry.place, entry.id.partition(":")[2], entry.data)
+    return MinuteEntry(entry.position, entry.id.partition(":")[2], entry.data)
 
 
 def minute_change(report: MinuteEntry) -> Change:

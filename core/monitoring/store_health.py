@@ -97,7 +97,7 @@ def health_with(store: JobStore, lag: Sequence[KvEntry], now_ms: int, unreadable
         load = store.server_load()
     except QueueError as error:
         load = ServerLoad(unchecked=f"the server's statistics can't be read: {error.message}")
-    return StoreHealth(load, max(0, now_ms - lag[0].place) / 1000 if lag else 0.0, unreadable_rules,
+    return StoreHealth(load, max(0, now_ms - lag[0].position) / 1000 if lag else 0.0, unreadable_rules,
                        count_refused(store, refused))
 
 

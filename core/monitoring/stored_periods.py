@@ -63,7 +63,7 @@ def read_folded(store: KvStore) -> Folded:
     (entries,) = found.entries
     if not entries:
         return Folded(-1, ABSENT, found.now_ms)
-    return Folded(max(-1, min(entries[0].place, found.now_ms // MINUTE_MS - LATE_MINUTES)), entries[0].version,
+    return Folded(max(-1, min(entries[0].position, found.now_ms // MINUTE_MS - LATE_MINUTES)), entries[0].version,
                   found.now_ms)
 
 
@@ -87,7 +87,7 @@ def rollups_in(entries: Iterable[KvEntry]) -> tuple[dict[int, Rollup], int]:
     unreadable = 0
     for entry in entries:
         try:
-            found[entry.place] = unpack(entry.data)
+            found[entry.position] = unpack(entry.data)
         except CodecError:
             unreadable += 1
     return found, unreadable
@@ -105,7 +105,7 @@ def fold(store: KvStore, folded: Folded) -> Change:
              if _begin(coarse, last + 1) > first else ByIds(PERIOD, []) for fine, coarse in pairs]
     raw, *earlier = store.read_entries([InList(MINUTE, "", FOLD_ENTRIES_MAX, first, last), *begun]).entries
     last = _last_whole(raw, last)
-    new, _ = by_minute(minute_entry(entry) for entry in raw if entry.place <= last)
+    new, _ = by_minute(minute_entry(entry) for entry in raw if entry.position <= last)
     writes: list[Put | Sweep] = [*_puts(HOUR, new)]
     for (_, coarse), entries in zip(pairs, earlier, strict=True):
         new = _steps(coarse, rollups_in(entries)[0] | new, last)
@@ -123,8 +123,8 @@ def _begin(scale: Scale, minute: int) -> int:
 def _last_whole(raw: Sequence[KvEntry], last: int) -> int:
     """Return the last minute to roll up: one whose entries were all read, or else the first."""
     if len(raw) >= FOLD_ENTRIES_MAX:
-        last = max(raw[0].place, raw[-1].place - 1)
-    return min(last, raw[0].place + FOLD_MINUTES_MAX - 1) if raw else last
+        last = max(raw[0].position, raw[-1].position - 1)
+    return min(last, raw[0].position + FOLD_MINUTES_MAX - 1) if raw else last
 
 
 def _steps(scale: Scale, parts: dict[int, Rollup], last: int) -> dict[int, Rollup]:

@@ -105,7 +105,7 @@ class Stopped:
     by_limit: bool = False
 
 
-class Seen(NamedTuple):
+class ListSnapshot(NamedTuple):
     """The data read from the wait lists.
 
     Attributes:
@@ -134,7 +134,7 @@ def is_cut(numbers: Iterable[int]) -> bool:
     return sum(numbers) >= WAITING_MAX
 
 
-def waits_of(counts: Iterable[QueueCounts], seen: Seen) -> dict[str, Waits]:
+def waits_of(counts: Iterable[QueueCounts], seen: ListSnapshot) -> dict[str, Waits]:
     """Return the waits of each queue that has waiting jobs."""
     wait_lists = _WaitLists(seen)
     found = {one.queue: wait_lists.waits(one) for one in counts if one.ready or one.delayed}
@@ -162,13 +162,13 @@ def as_backlogs(counts: Iterable[QueueCounts], found: Mapping[str, Waits]) -> li
 
 def _asked_ms(one: Waiter) -> int | None:
     """Return the time at which a job requested admission. The position of a job moved to the head lacks it."""
-    return asked_ms_of(one.place) or one.due_ms or None
+    return asked_ms_of(one.position) or one.due_ms or None
 
 
 class _WaitLists:
     """The heads of the wait lists, grouped by queue."""
 
-    def __init__(self, seen: Seen) -> None:
+    def __init__(self, seen: ListSnapshot) -> None:
         self._seen = seen
         self._counted = {one.queue: one for one in seen.counted}
         self._steps_cut = is_cut(one.others for one in seen.counted)
@@ -184,10 +184,10 @@ class _WaitLists:
     def _meet(self, wait_list: str, head: Sequence[Waiter]) -> None:
         key = key_of_list(wait_list)
         for one in head:
-            if wait_list == ADMIT_LATER and one.place > self._seen.now_ms:
+            if wait_list == ADMIT_LATER and one.position > self._seen.now_ms:
                 self._early[one.queue] += 1
                 continue
-            self._asked.setdefault(one.queue, []).append(one.place if wait_list == ADMIT_LATER else _asked_ms(one))
+            self._asked.setdefault(one.queue, []).append(one.position if wait_list == ADMIT_LATER else _asked_ms(one))
             if key is not None:
                 self._keys.setdefault(one.queue, Counter())[key] += 1
 
@@ -214,7 +214,7 @@ class _WaitLists:
             at_least = rest is None or (self._limits_cut and (queue in self._asked or queue in self._early))
             if rest is not None and not at_least:
                 jobs = max(jobs, rest - (counted.lines if counted else 0))
-        return Wait(jobs, earliest(one.place for one in head), at_least)
+        return Wait(jobs, earliest(one.position for one in head), at_least)
 
     def _limit(self, counts: QueueCounts, step: Wait) -> Wait:
         queue, counted = counts.queue, self._counted.get(counts.queue)

@@ -24,7 +24,7 @@ from callboard.core.limits.waiter_counts import (
     tenants_of,
     waiter_groups,
 )
-from callboard.core.monitoring.waiting import TIMED_MAX, Seen, Waits, is_cut, waits_of
+from callboard.core.monitoring.waiting import TIMED_MAX, ListSnapshot, Waits, is_cut, waits_of
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import JobState, ListHead, PageMark, SpanCount, Waiter
 from callboard.core.storage.ids import flow_of
@@ -96,8 +96,8 @@ def key_waits(store: JobStore, own: str = "") -> KeyWaits:
     many = total >= WAITING_MAX
     found = store.read_entries([*_ALL_KEYS, *([ASK_COUNTS] if many else [])])
     named = keys_in(found.entries[0], (), found.entries[1])
-    counts = [(entry.place, crowds) for entry in (found.entries[2] if many else ())
-              if found.now_ms - entry.place < COUNT_STALE_MS and (crowds := groups_in(entry)) is not None]
+    counts = [(entry.position, crowds) for entry in (found.entries[2] if many else ())
+              if found.now_ms - entry.position < COUNT_STALE_MS and (crowds := groups_in(entry)) is not None]
     counted_ms, crowds = counts[0] if counts else (None, ())
     tenants = tenants_in(found.entries[2][0]) if counts else ()
     if total and not counts:
@@ -121,8 +121,8 @@ def read_keys(store: KvStore, keys: Iterable[str], named: Sequence[KeyRow] | Non
 
 def _some_lengths(store: JobStore, named: Sequence[KeyRow]) -> dict[str, int]:
     """Return lower bounds, from one read each, for the first lists and those of stopped or configured keys."""
-    first = [job.line for job in store.in_order(JobState.WAITING, None, _FIRST).jobs
-             if job.line.startswith(FOR_ADMISSION)]
+    first = [job.list_name for job in store.in_order(JobState.WAITING, None, _FIRST).jobs
+             if job.list_name.startswith(FOR_ADMISSION)]
     own = [KEY + row.key for row in sorted(named, key=lambda row: row.stop is None) if not row.key.endswith("*")]
     wait_lists = list(dict.fromkeys([*first, *own[:GROUPS_MAX]]))
     most = min(PAGE_MAX, WAITING_MAX // max(1, len(wait_lists)))
@@ -138,7 +138,8 @@ def _read_heads(store: JobStore, crowds: Sequence[WaiterGroup]) -> dict[str, Seq
     for at, (length, wait_list) in enumerate(wait_lists):
         asks.append(ListHead(wait_list, max(_SOME, min(length, left // (len(wait_lists) - at)))))
         left -= asks[-1].limit
-    return {ask.line: head for ask, head in zip(asks, store.read_wait_lists(asks).heads, strict=True)} if asks else {}
+    return {ask.list_name: head
+            for ask, head in zip(asks, store.read_wait_lists(asks).heads, strict=True)} if asks else {}
 
 
 def _since_ms(store: JobStore, crowds: Sequence[WaiterGroup], heads: Mapping[str, Sequence[Waiter]]) -> dict[str, int]:
@@ -147,9 +148,10 @@ def _since_ms(store: JobStore, crowds: Sequence[WaiterGroup], heads: Mapping[str
     The position of a job that was admitted and then put back holds no time, so each group's first such job is read.
     """
     seen = {crowd.name: [one for wait_list, _ in crowd.wait_lists for one in heads[wait_list]] for crowd in crowds}
-    back = [job_id for some in seen.values() for job_id in [one.id for one in some if not asked_ms_of(one.place)][:1]]
+    back = [job_id for some in seen.values()
+            for job_id in [one.id for one in some if not asked_ms_of(one.position)][:1]]
     began_ms = {job.id: max(job.pushed_ms, job.assigned_ms or 0) for job in (store.records(back) if back else ())}
-    times = {name: [at_ms for one in some if (at_ms := asked_ms_of(one.place) or began_ms.get(one.id))]
+    times = {name: [at_ms for one in some if (at_ms := asked_ms_of(one.position) or began_ms.get(one.id))]
              for name, some in seen.items()}
     return {name: min(instants) for name, instants in times.items() if instants}
 
@@ -182,14 +184,15 @@ def read_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int,
                  *(ListHead(wait_list, max(_HEAD, _LIMITED_MAX // len(wait_lists))) for wait_list in wait_lists)]
     if not asks:
         return {}
-    heads = {ask.line: [*head] for ask, head in zip(asks, store.read_wait_lists(asks).heads, strict=True)}
+    heads = {ask.list_name: [*head] for ask, head in zip(asks, store.read_wait_lists(asks).heads, strict=True)}
     for job in (*_passed_over(store, counts, heads, now_ms), *_unseen(store, counts, counted, heads)):
-        wait_list = job.queue if job.state is JobState.READY else job.line
-        heads.setdefault(wait_list, []).append(Waiter(job.id, job.queue, job.place, job.due_ms, None))
+        wait_list = job.queue if job.state is JobState.READY else job.list_name
+        heads.setdefault(wait_list, []).append(Waiter(job.id, job.queue, job.position, job.due_ms, None))
     unroutable: dict[str, int] = {}
     for group in store.unroutable_jobs().groups if steps_cut or limits_cut else ():
         unroutable[group.queue] = unroutable.get(group.queue, 0) + group.jobs
-    return waits_of(counts, Seen(now_ms, counted, heads, later, unroutable, _failed_flows(store, stepped, heads)))
+    return waits_of(counts,
+                    ListSnapshot(now_ms, counted, heads, later, unroutable, _failed_flows(store, stepped, heads)))
 
 
 def count_timed(store: JobStore, limit: int = WAITING_MAX) -> list[tuple[SpanCount, ...]]:
@@ -229,10 +232,10 @@ def _probed(store: JobStore, counts: Iterable[QueueCounts]) -> tuple[list[str], 
     mark = None
     for _ in range(_PROBES_MAX):
         jobs = store.in_order(JobState.WAITING, None, 1, mark).jobs
-        if not jobs or not jobs[0].line.startswith(FOR_ADMISSION):
+        if not jobs or not jobs[0].list_name.startswith(FOR_ADMISSION):
             break
-        found.append(jobs[0].line)
-        mark = PageMark(NUMBER_MAX, 0, jobs[0].line)
+        found.append(jobs[0].list_name)
+        mark = PageMark(NUMBER_MAX, 0, jobs[0].list_name)
     else:
         found += [KEY + one.id for one in store.read_entries(_ALL_KEYS[:1]).entries[0] if "*" not in one.id]
         found += [RESTS + one.queue for one in counts if one.delayed]
@@ -243,14 +246,14 @@ def _passed_over(store: JobStore, counts: Iterable[QueueCounts], list_heads: Map
                  now_ms: int) -> Iterator[JobRecord]:
     """Yield the first job of each lower priority in the longest queues. It may have waited longer than the head."""
     longest = sorted((one for one in counts if one.ready > _HEAD), key=lambda one: -one.ready)[:_PROBES_MAX]
-    heads = [(one.queue, head[0].place - head[0].due_ms) for one in longest if (head := list_heads[one.queue])]
+    heads = [(one.queue, head[0].position - head[0].due_ms) for one in longest if (head := list_heads[one.queue])]
     for _ in range(2 * _PROBES_MAX):
         if not heads:
             return
         queue, ahead_ms = heads.pop(0)
         for job in store.in_order(JobState.READY, queue, 1, PageMark(now_ms + ahead_ms + 1, 0)).jobs:
-            if job.place - job.due_ms > ahead_ms:
-                heads.append((queue, job.place - job.due_ms))
+            if job.position - job.due_ms > ahead_ms:
+                heads.append((queue, job.position - job.due_ms))
                 yield job
 
 
@@ -264,7 +267,7 @@ def _unseen(store: JobStore, counts: Iterable[QueueCounts], counted: Sequence[Wa
         wanted += [one.queue for one in counts if one.delayed > met[one.queue]]
     queues = [queue for queue in dict.fromkeys(wanted) if queue not in seen][:_UNSEEN_MAX]
     return [job for queue in queues for job in store.in_order(JobState.WAITING, queue, 1).jobs
-            if job.line.startswith(FOR_ADMISSION)]
+            if job.list_name.startswith(FOR_ADMISSION)]
 
 
 def _failed_flows(store: JobStore, queues: Iterable[str], heads: Mapping[str, Sequence[Waiter]]) -> set[str]:

@@ -160,7 +160,7 @@ def _ended(job: JobRecord, around: WaitContext) -> Reason:
 
 
 def _delayed(job: JobRecord, around: WaitContext) -> Reason:
-    if is_unroutable(job.line):
+    if is_unroutable(job.list_name):
         return _unroutable(job, around)
     left_ms = job.due_ms - around.now_ms
     if left_ms > 0:
@@ -178,14 +178,15 @@ def _delayed(job: JobRecord, around: WaitContext) -> Reason:
 
 
 def _how_delayed(job: JobRecord) -> str:
-    if job.line != debounce.WAIT_LIST:
+    if job.list_name != debounce.WAIT_LIST:
         return "with a delay"
     return f"to be debounced (a further push of this job with the key {job.unique} takes its place)"
 
 
 def _unless_full(job: JobRecord, counts: QueueCounts) -> str:
     """Mention a full queue for a debounced job. The leader keeps postponing it, so its due time alone misleads."""
-    if job.line != debounce.WAIT_LIST or counts.max_depth is None or counts.delayed + counts.ready < counts.max_depth:
+    if (job.list_name != debounce.WAIT_LIST or counts.max_depth is None
+            or counts.delayed + counts.ready < counts.max_depth):
         return ""
     return (f"; but queue {job.queue} is full (--max-depth {counts.max_depth}), and it is put off until there is "
             "room")
@@ -220,7 +221,7 @@ def _unroutable(job: JobRecord, around: WaitContext) -> Reason:
         if reason is not None:
             return reason
     need = awaited(job)
-    group = UnroutableGroup(job.queue, job.name, job.line, 1, need=need)
+    group = UnroutableGroup(job.queue, job.name, job.list_name, 1, need=need)
     knowing = [view for view in serving if takes(around.unroutable, view.session, group)]
     if not knowing:
         return _missing(job, missing(around.unroutable, serving, group), _nodes(serving), need)
@@ -230,7 +231,7 @@ def _unroutable(job: JobRecord, around: WaitContext) -> Reason:
             return reason
     if all(view.draining for view in knowing):
         return Reason("draining", f"every node that knows job {job.name} is draining ({_nodes(knowing)})")
-    fault = ("does not know" if job.line == unroutable_list(job.queue, job.name) else
+    fault = ("does not know" if job.list_name == unroutable_list(job.queue, job.name) else
              "has another signature for" if need else "lacks the payload key for")
     return Reason("known_elsewhere", f"a node that it was given to {fault} job {job.name}; {_nodes(knowing)} "
                                      f"{'does' if len(knowing) == 1 else 'do'}: the leader assigns it there within "

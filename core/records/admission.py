@@ -57,19 +57,20 @@ class KeyRow(NamedTuple):
     stop: KeyStop | None = None
 
 
+@former_fields({"line": "list_name", "place": "position", "about": "key_spec"}, keywords=True)
 class LimitedRow(NamedTuple):
     """A job that is subject to admission control.
 
     Attributes:
-        line: Its wait list, or ADMITTED if it holds its keys or was prefetched.
-        place: Its position, lowest first. For an admitted job, the flags of `core/limits/permits.py`.
-        about: Its keys and tenant; see `core/limits/key_spec.py`.
+        list_name: Its wait list, or ADMITTED if it holds its keys or was prefetched.
+        position: Its position, lowest first. For an admitted job, the flags of `core/limits/permits.py`.
+        key_spec: Its keys and tenant; see `core/limits/key_spec.py`.
     """
 
     id: str
-    line: str
-    place: int
-    about: bytes
+    list_name: str
+    position: int
+    key_spec: bytes
 
 
 class Ticket(NamedTuple):
@@ -80,6 +81,7 @@ class Ticket(NamedTuple):
     number: int
 
 
+@former_fields({"line": "list_name", "place": "position"}, keywords=True)
 class AdmissionStep(NamedTuple):
     """A job's move to another wait list, applied only if it is still in the one that `row` names.
 
@@ -92,8 +94,8 @@ class AdmissionStep(NamedTuple):
     """
 
     row: LimitedRow
-    line: str
-    place: int = 0
+    list_name: str
+    position: int = 0
     ticket: Ticket | None = None
     due_ms: int = 0
     placeholder: Ticket | None = None

@@ -203,11 +203,12 @@ class IsolatedAssignment(NamedTuple):
     job: IsolatedJob
 
 
+@former_fields({"line": "list_name"})
 class UnroutableGroup(NamedTuple):
     """Unroutable jobs of one queue and name, waiting for a node that defines them; see `core/leader/unroutable.py`.
 
     Attributes:
-        line: Their wait list.
+        list_name: Their wait list.
         jobs: Their number, counted up to 1,000.
         need: The signature that their arguments require, once one job was inspected; see
             `core/definitions/signature_compat.py`.
@@ -215,7 +216,7 @@ class UnroutableGroup(NamedTuple):
 
     queue: str
     name: str
-    line: str
+    list_name: str
     jobs: int
     paused: bool = False
     need: str = ""
@@ -234,13 +235,14 @@ class UnroutableJobs(NamedTuple):
     known: Mapping[SessionId, frozenset[str]] = MappingProxyType({})
 
 
+@former_fields({"line": "list_name"}, keywords=True)
 class RerouteAssignment(NamedTuple):
     """An assignment of up to `jobs` previously unroutable jobs to a session's pool, in push order."""
 
     session: SessionId
     pool: str
     queue: str
-    line: str
+    list_name: str
     jobs: int
 
 

@@ -6,26 +6,28 @@ from typing import NamedTuple
 from callboard.core.former_names import former_fields
 
 
+@former_fields({"line": "list_name"}, keywords=True)
 class ListHead(NamedTuple):
     """A request for the head of a wait list."""
 
-    line: str
+    list_name: str
     limit: int
 
 
+@former_fields({"place": "position", "gate": "key_spec"})
 class Waiter(NamedTuple):
     """A job in a wait list.
 
     Attributes:
         due_ms: 0 if it has no due time.
-        gate: As in `NewJob`.
+        key_spec: As in `NewJob`.
     """
 
     id: str
     queue: str
-    place: int
+    position: int
     due_ms: int
-    gate: bytes | None
+    key_spec: bytes | None
 
 
 @former_fields({"fronts": "heads"})

@@ -47,7 +47,7 @@ REQUEST_TTL_MS: Final = 86_400_000
 PUT_OFF_MAX: Final = 10
 """A job is due no later than this multiple of its `debounce` after the first push."""
 WAIT_LIST: Final = "~debounce"
-"""The `JobRecord.line` of a debounced job, which has no row yet."""
+"""The `JobRecord.list_name` of a debounced job, which has no row yet."""
 _MAX_BYTES: Final = FRAME_MAX_BYTES + (16 << 10)  # a body and its metadata
 _PART: Final = 50
 """Jobs per transaction. Each may be a megabyte."""
@@ -107,9 +107,9 @@ def push(store: KvStore, key: str, job: NewJob, debounce_s: float, *, request_id
             head = head._replace(job_id=before.job_id, first_ms=before.first_ms)
         at_ms = due_ms(head.first_ms, found.now_ms, debounce_s)
         data = encode([job_data(replace(job, id=head.job_id))], max_bytes=_MAX_BYTES, what="a job", flat=True)
-        writes: list[Put | Drop] = [Put(DEBOUNCE, entry_id, encode(list(head)), place=at_ms),
+        writes: list[Put | Drop] = [Put(DEBOUNCE, entry_id, encode(list(head)), position=at_ms),
                                     Put(DEBOUNCED, head.job_id, data, entry_id)]
-        if not own or at_ms < own[0].place:  # else the leader checks in time, and sees the new due time
+        if not own or at_ms < own[0].position:  # else the leader checks in time, and sees the new due time
             writes.append(move_guard(WRITTEN))
         expects = [Expect(DEBOUNCE, entry_id, own[0].version if own else ABSENT)]
         if entry_id == key:
@@ -118,7 +118,7 @@ def push(store: KvStore, key: str, job: NewJob, debounce_s: float, *, request_id
             expects.append(Expect(DEBOUNCE, key, plain[0].version))
         if request_id is not None:
             expires_ms = found.now_ms + round(PUT_OFF_MAX * debounce_s * 1000) + REQUEST_TTL_MS
-            writes += [Put(REQUEST, request_id, head.job_id.encode(), place=expires_ms),
+            writes += [Put(REQUEST, request_id, head.job_id.encode(), position=expires_ms),
                        *(Drop(REQUEST, expired.id) for expired in requests[1])]
             expects.append(Expect(REQUEST, request_id, ABSENT))
         return Change(writes, expects), head.job_id
@@ -153,9 +153,9 @@ def release_due(store: JobStore, epoch: Epoch) -> Released:
     """Push the next batch of debounced jobs that are due. Raises as `LeaderStore` operations do."""
     found = store.read_entries([InList(DEBOUNCE, limit=_PART)])
     (first,) = found.entries
-    due = [entry for entry in first if entry.place <= found.now_ms]
+    due = [entry for entry in first if entry.position <= found.now_ms]
     if not due:
-        return Released((first[0].place - found.now_ms) / 1000 if first else None, {})
+        return Released((first[0].position - found.now_ms) / 1000 if first else None, {})
     stuck: dict[str, CodecError | QueueFull] = {}
     changes: dict[str, Change] = {}
     for entry, kept in zip(due, store.read_entries([InList(DEBOUNCED, one.id) for one in due]).entries, strict=True):
@@ -167,7 +167,7 @@ def release_due(store: JobStore, epoch: Epoch) -> Released:
     stuck |= _carry_out(store, epoch, changes)
     if not (left := [entry for entry in due if entry.id in stuck]):
         return Released(0.0, {})
-    done = store.apply_changes([Change([Put(DEBOUNCE, entry.id, None, place=_AGAIN_MS, from_now=True)],
+    done = store.apply_changes([Change([Put(DEBOUNCE, entry.id, None, position=_AGAIN_MS, from_now=True)],
                                        [Expect(DEBOUNCE, entry.id, entry.version)]) for entry in left], epoch).done
     return Released(0.0, {entry.id: stuck[entry.id] for entry in compress(left, done)})  # others have changed the rest
 
@@ -195,7 +195,7 @@ def waiting_in(store: KvStore, queues: Sequence[str] | None) -> list[KvEntry]:
     """Return the `debounce` entries for these queues (None: all), earliest first."""
     found = {entry.id: entry for page in scan(store, DEBOUNCE, PAGE_MAX) for entry in page
              if (head := _head(entry)) is not None and (queues is None or head.queue in queues)}
-    return sorted(found.values(), key=lambda entry: (entry.place, entry.id))
+    return sorted(found.values(), key=lambda entry: (entry.position, entry.id))
 
 
 def due_queues(store: KvStore, limit: int) -> list[str]:
@@ -212,21 +212,21 @@ def find_job(store: JobStore, job_id: str) -> JobRecord | None:
 def record_of(store: KvStore, job_id: str, row: Callable[[str], JobRecord | None]) -> JobRecord | None:
     """Return the record of a debounced job that `row` did not find. If it is not debounced now, ask `row` again."""
     (kept,) = store.read_entries([ByIds(DEBOUNCED, [job_id])]).entries
-    own = next(iter(store.read_entries([ByIds(DEBOUNCE, [kept[0].line])]).entries[0]), None) if kept else None
+    own = next(iter(store.read_entries([ByIds(DEBOUNCE, [kept[0].list_name])]).entries[0]), None) if kept else None
     head = None if own is None else _head(own)
     if own is None or head is None or head.job_id != job_id:
         return row(job_id)
-    at_ms = own.place
+    at_ms = own.position
     record = JobRecord(job_id, head.name, head.queue, JobState.DELAYED, 0, 0, 0, None, head.first_ms, at_ms, None, None,
                        None, kept[0].data, None, unique=re.sub(_OF_NAME, "", own.id), stored_name=head.name,
-                       line=WAIT_LIST,
-                       place=at_ms)
+                       list_name=WAIT_LIST,
+                       position=at_ms)
     try:
         job = _job(own, kept)
     except CodecError:
         return record  # decoding its body gives the reader the error
     return record._replace(body=job.body, priority=job.priority, max_attempts=job.max_attempts,
-                           at_most_once=job.at_most_once, gate=job.gate)
+                           at_most_once=job.at_most_once, key_spec=job.key_spec)
 
 
 def cancel(store: JobStore, job_id: str) -> CancelResult:
@@ -236,7 +236,7 @@ def cancel(store: JobStore, job_id: str) -> CancelResult:
     """
     (kept,) = store.read_entries([ByIds(DEBOUNCED, [job_id])]).entries
     if kept:
-        key = kept[0].line
+        key = kept[0].list_name
         try:
             _take_out(store, key, job_id, pushes=True)
         except (CodecError, QueueFull):
@@ -267,7 +267,7 @@ def _take_out(store: KvStore, key: str, job_id: str, *, pushes: bool, tenant: st
         own, kept = found.entries
         if not own or [one.id for one in kept] != [job_id]:
             return None, False
-        if tenant is not None and not is_of_tenant(_job(own[0], kept).gate, tenant):
+        if tenant is not None and not is_of_tenant(_job(own[0], kept).key_spec, tenant):
             return None, False
         jobs = [replace(_job(own[0], kept), delay_s=_CANCEL_S, expires_s=None)] if pushes else []
         return _end(own[0], kept)._replace(jobs=jobs), True

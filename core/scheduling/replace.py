@@ -83,7 +83,7 @@ def _write(store: JobStore, jobs: Sequence[NewJob]) -> int:
 def settle_all(store: JobStore, epoch: Epoch) -> bool:
     """Settle the keys of a page of requests. Return True if there were any, so that another call is due."""
     page = next(filter(None, scan(store, REPLACING, 10 * _PART)), ())
-    for digest in dict.fromkeys(entry.line for entry in page):
+    for digest in dict.fromkeys(entry.list_name for entry in page):
         _settle(store, digest, epoch)
     return bool(page)
 
@@ -96,7 +96,8 @@ def _settle(store: JobStore, digest: str, epoch: Epoch | None, own_id: str = "")
         ids, is_all = [entry.id for entry in requests], len(requests) < _PART
         if not ids or (is_all and own_id and own_id not in ids):
             return
-        ids += [*(entry.line for entry in latest), *(replacements.request_in(one).pusher.job_id for one in requests)]
+        ids += [*(entry.list_name for entry in latest), *(replacements.request_in(one).pusher.job_id
+                                                          for one in requests)]
         changes = decide(latest, requests, {job.id: job for job in store.records(sorted(set(ids) - {""}))})
         if not changes or (store.apply_changes(changes, epoch, durable=True).done[0] and is_all):
             return
@@ -110,11 +111,11 @@ def decide(latest: Sequence[KvEntry], entries: Sequence[KvEntry], jobs: Mapping[
         entries: Some of its requests, at least one.
         jobs: The jobs that those name, as far as they exist.
     """
-    latest_id, requests = _LATEST + entries[0].line, list(map(replacements.request_in, entries))
+    latest_id, requests = _LATEST + entries[0].list_name, list(map(replacements.request_in, entries))
     unchanged = [Expect(DATA, latest_id, latest[0].version if latest else ABSENT)]
     # A job that is younger than its request has only reused the id.
-    ids = {entry.id for entry in entries if entry.id in jobs and jobs[entry.id].pushed_ms <= entry.place}
-    ids |= jobs.keys() & {entry.line for entry in latest}
+    ids = {entry.id for entry in entries if entry.id in jobs and jobs[entry.id].pushed_ms <= entry.position}
+    ids |= jobs.keys() & {entry.list_name for entry in latest}
     changes = [Change([Drop(REPLACING, entry.id) for entry in entries], unchanged)]
     if not ids:
         return changes
@@ -140,7 +141,8 @@ def decide(latest: Sequence[KvEntry], entries: Sequence[KvEntry], jobs: Mapping[
 def live_holder(store: JobStore, key: str) -> str | None:
     """Return the id of the job that a push with this key would cancel, if any."""
     (latest,) = store.read_entries([ByIds(DATA, [_LATEST + replacements.digest_of_key(key)])]).entries
-    return next((job_id for job_id, state in states_of(store, [one.line for one in latest]).items() if state in LIVE),
+    return next((job_id
+                 for job_id, state in states_of(store, [one.list_name for one in latest]).items() if state in LIVE),
                 None)
 
 

@@ -99,7 +99,7 @@ def put_replacement(job_id: str, one: Replacement) -> Put:
 
 def replacements_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, Replacement]:
     """Return those of these jobs that have a replacing key. Without ids, the store is not called."""
-    return {entry.line: _replacement_in(entry) for part in in_parts(job_ids)
+    return {entry.list_name: _replacement_in(entry) for part in in_parts(job_ids)
             for entry in store.read_entries([ByIds(DATA, [_PREFIX + job_id for job_id in part])]).entries[0]}
 
 
@@ -110,7 +110,7 @@ def _replacement_in(entry: KvEntry) -> Replacement:
                 return Replacement(key, successor)
             case _:
                 pass
-    return Replacement("", "(unreadable)" * bool(entry.place))
+    return Replacement("", "(unreadable)" * bool(entry.position))
 
 
 def successors_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, str]:

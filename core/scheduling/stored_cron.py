@@ -86,7 +86,7 @@ def entry_of(stored: KvEntry) -> ScheduleRow:
         found = _data(stored)
         program = found["program"] if isinstance(found["program"], str) else ""
         _check(found, _ENTRY)
-        return ScheduleRow(name=stored.id, job=job_in(found["job"]), last_tick_ms=stored.place,
+        return ScheduleRow(name=stored.id, job=job_in(found["job"]), last_tick_ms=stored.position,
                            steps=tuple(job_in({"unique_until": UniqueUntil.DONE, **one})
                                        for one in found.get("steps", ())),
                            **{name: found[name] for name in _ENTRY})
@@ -223,7 +223,7 @@ def _data(stored: KvEntry) -> Any:
 
 
 def _put(row: ScheduleRow, data: Mapping[str, object]) -> Put:
-    return Put(CRON, row.name, encode(data, max_bytes=_MAX_BYTES, what="a schedule's job"), place=row.last_tick_ms)
+    return Put(CRON, row.name, encode(data, max_bytes=_MAX_BYTES, what="a schedule's job"), position=row.last_tick_ms)
 
 
 def job_in(found: dict[str, Any]) -> NewJob:

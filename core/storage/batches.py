@@ -93,7 +93,7 @@ def _backoff(found: Any) -> Backoff | None:
 
 def batchable(job: NewJob) -> bool:
     """Return True if jobs with these options may share a batch: normally they need no individual handling."""
-    return job.unique is None and job.gate is None and not (job.waits or job.at_most_once or job.name == FLOW_NAME)
+    return job.unique is None and job.key_spec is None and not (job.waits or job.at_most_once or job.name == FLOW_NAME)
 
 
 def parts_in(jobs: Sequence[NewJob]) -> Sequence[NewJob | NewBatch]:

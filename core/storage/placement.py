@@ -43,8 +43,8 @@ def woken_rank(priority: int, due_ms: int, pushed_ms: int, aging_s: float) -> in
 class Spot(NamedTuple):
     """A wait list and a position in it."""
 
-    line: str
-    place: int
+    list_name: str
+    position: int
 
 
 class Placed(NamedTuple):
@@ -60,12 +60,12 @@ class Placed(NamedTuple):
 
 def waits_for_others(job: NewJob) -> bool:
     """Return True if a new job waits for other jobs. A workflow's job with keys does: the leader starts its step."""
-    return job.waits or job.name == FLOW_NAME or (job.gate is not None and is_member(job.id))
+    return job.waits or job.name == FLOW_NAME or (job.key_spec is not None and is_member(job.id))
 
 
 def ready_at_once(job: NewJob) -> bool:
     """Return True if a new job waits only for a slot."""
-    return job.gate is None and job.delay_s <= 0 and not waits_for_others(job)
+    return job.key_spec is None and job.delay_s <= 0 and not waits_for_others(job)
 
 
 def has_eta(job: NewJob) -> bool:
@@ -75,7 +75,7 @@ def has_eta(job: NewJob) -> bool:
 
 def pushed_due_ms(job: NewJob, now_ms: int) -> int:
     """Return a new job's due time, or 0 if it waits for something other than time."""
-    if job.gate is not None or waits_for_others(job):
+    if job.key_spec is not None or waits_for_others(job):
         return 0
     return job.eta_ms if job.eta_ms and has_eta(job) else now_ms + max(0, round(job.delay_s * 1000))
 
@@ -104,9 +104,9 @@ def pushed_spot(job: NewJob, now_ms: int, aging_s: float) -> Spot:
     if waits_for_others(job):
         return Spot((FLOW if job.name == FLOW_NAME else STEP) + job.queue, now_ms)
     if job.eta_ms and has_eta(job):
-        return Spot(LATER if job.gate is None else ADMIT_LATER, job.eta_ms)
-    if job.gate is not None:
-        wait_list, position = first_wait_list(job.gate, round(job.delay_s * 1000))
+        return Spot(LATER if job.key_spec is None else ADMIT_LATER, job.eta_ms)
+    if job.key_spec is not None:
+        wait_list, position = first_wait_list(job.key_spec, round(job.delay_s * 1000))
         return Spot(wait_list, now_ms + position)
     due_ms = pushed_due_ms(job, now_ms)
     return Spot(LATER, due_ms) if job.delay_s > 0 else Spot(job.queue, rank(job.priority, due_ms, aging_s))
@@ -136,7 +136,7 @@ def spot_after(
     if to is JobState.READY:
         return ready_spot(job, aging_s)
     if ordered is not None and event in {Event.SET_ASIDE, Event.REQUEUE}:
-        return Spot(ordered.line, job.pushed_ms) if event is Event.SET_ASIDE else ordered
+        return Spot(ordered.list_name, job.pushed_ms) if event is Event.SET_ASIDE else ordered
     if to is JobState.DELAYED:
         return Spot(LATER, job.due_ms)
     wait_list = _BACK_IN.get(event)

@@ -67,6 +67,6 @@ def check_pruned(store: KvStore, finished: Sequence[Ended], failed: Sequence[End
     """Have the leader check the plans and sagas of pruned jobs now, as pruning is not in the change feed."""
     for ids in in_parts([*(row.id for row in finished if row.is_workflow), *(row.id for row in failed)]):
         asks = ByIds(PLAN, sorted(set(map(flow_of, ids)))), ByIds(SAGA, ids)
-        if due := [Put(ask.kind, entry.id, None, entry.line, 0)
+        if due := [Put(ask.kind, entry.id, None, entry.list_name, 0)
                    for ask, entries in zip(asks, store.read_entries(asks).entries, strict=True) for entry in entries]:
             store.apply_changes([Change(due, notify=[TOPIC])], epoch)

@@ -124,7 +124,7 @@ def push_within(store: JobStore, jobs: Sequence[NewJob], connection: object, now
     receipt = cast("_Pushing", store).push_within(jobs, connection)
     for number, batch in enumerate(_batches(store, jobs) if receipt.new else ()):
         # Use new entries: an existing one would stay locked until the caller commits, and block the leader.
-        cast("Joining", store).claim_within(_puts(batch, now_us + number, str(now_us)), connection, rings=TAG)
+        cast("Joining", store).claim_within(_puts(batch, now_us + number, str(now_us)), connection, topic=TAG)
     return receipt
 
 
@@ -167,7 +167,7 @@ def _puts(batch: Batch, at_us: int, salt: str = "") -> list[Put]:
     """Return a batch's writes. The same jobs and `salt` always give the same entry ids."""
     data = _packed(batch)
     name = sha256(data + salt.encode()).hexdigest()[:_DIGITS]
-    return [Put(TAGGED, name, data, place=batch.pause_ms, from_now=True),
+    return [Put(TAGGED, name, data, position=batch.pause_ms, from_now=True),
             *(Put(TAG, f"{name} {list_name}", encode([[batch.ids[at] for at in positions]], flat=True), list_name,
                   -at_us)
               for list_name, positions in batch.lists.items())]
@@ -189,15 +189,15 @@ def read(store: JobStore, tag: str, mark: Mark, most: int) -> tuple[list[str], M
     """Return the ids of jobs that may have the tag, newest first, and the next cursor or None. One round trip."""
     found = store.read_entries([InList(TAG, list_name, _READ, mark.position)
                                 for list_name in lists_of(store, tag)]).entries
-    entries = sorted((entry for some in found for entry in some), key=lambda entry: (entry.place, entry.id))[:_READ]
-    every = [(entry.place, job_id) for entry in entries for job_id in reversed(_ids_in(entry))]
+    entries = sorted((entry for some in found for entry in some), key=lambda entry: (entry.position, entry.id))[:_READ]
+    every = [(entry.position, job_id) for entry in entries for job_id in reversed(_ids_in(entry))]
     start = min(mark.passed, sum(position == mark.position for position, _ in every))
     stop = min(start + most, len(every))
     ids = [job_id for _, job_id in every[start:stop]]
     if stop == len(every) and len(entries) < _READ:
         return ids, None
     if not ids:
-        return ids, Mark(entries[-1].place + 1)
+        return ids, Mark(entries[-1].position + 1)
     last = every[stop - 1][0]
     return ids, Mark(last, sum(position == last for position, _ in every[:stop]))
 
@@ -236,7 +236,7 @@ def _ids_in(entry: KvEntry) -> list[str]:
 
 def is_due(first: Sequence[KvEntry], now_ms: int, retention_s: float) -> bool:
     """Return True if the answer to ASK_FIRST needs a sweep. A retention below FIRST_CHECK_MS brings all forward."""
-    return bool(first) and first[0].place <= now_ms + _early_ms(retention_s)
+    return bool(first) and first[0].position <= now_ms + _early_ms(retention_s)
 
 
 def _early_ms(retention_s: float) -> int:
@@ -273,14 +273,14 @@ def sweep(store: JobStore, epoch: Epoch, batches_max: int, retention_s: float = 
 
 def _after_check(entry: KvEntry, batch: Batch | None, there: set[str], early_ms: int) -> list[Put | Drop]:
     if batch is None:  # a newer version may know what it means
-        return [Put(TAGGED, entry.id, None, place=CHECK_MAX_MS, from_now=True)]
+        return [Put(TAGGED, entry.id, None, position=CHECK_MAX_MS, from_now=True)]
     ids, lists, _ = _only(batch, there)
     over = [Drop(TAG, f"{entry.id} {list_name}") for list_name in batch.lists if list_name not in lists]
     if not lists:
         return [*over, Drop(TAGGED, entry.id)]
     pause_ms = 2 * max(batch.pause_ms, FIRST_CHECK_MS) - early_ms  # doubles the part that is waited for
     rest = Batch(ids, lists, min(pause_ms, CHECK_MAX_MS))
-    return [*over, Put(TAGGED, entry.id, _packed(rest), place=rest.pause_ms, from_now=True)]
+    return [*over, Put(TAGGED, entry.id, _packed(rest), position=rest.pause_ms, from_now=True)]
 
 
 def _only(batch: Batch, there: Collection[str]) -> Batch:
@@ -293,7 +293,7 @@ def _only(batch: Batch, there: Collection[str]) -> Batch:
 def list_without(job_ids: Collection[str], lists: Collection[str], entry: KvEntry) -> bytes | None:
     """Return the data of a `tag` entry without these jobs and lists, or None if nothing is left."""
     ids = _ids_in(entry)
-    left = [] if entry.line in lists else [job_id for job_id in ids if job_id not in job_ids]
+    left = [] if entry.list_name in lists else [job_id for job_id in ids if job_id not in job_ids]
     return entry.data if left == ids else encode([left], flat=True) if left else None
 
 

@@ -37,7 +37,7 @@ def drop_unused(store: JobStore, epoch: Epoch) -> list[str]:
     """Remove some queues that have been unused for UNUSED_MS, and return their names."""
     unused = {_LIST + one.queue: b"%d" % (one.completed + one.cancelled) for one in _unused(store)[:_WATCHED_MAX]}
     found = store.read_entries([InList(RETENTION, _LIST, _WATCHED_MAX)])
-    unchanged = {one.id: one.place for one in found.entries[0] if unused.get(one.id) == one.data}
+    unchanged = {one.id: one.position for one in found.entries[0] if unused.get(one.id) == one.data}
     due = [name for name, since_ms in unchanged.items() if found.now_ms - since_ms >= UNUSED_MS][:_DROPS_MAX]
     dropped = [queue for name in due if store.drop_queue(queue := name.removeprefix(_LIST))]
     writes: list[Put | Drop] = [Drop(RETENTION, one.id) for one in found.entries[0]

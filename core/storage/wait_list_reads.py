@@ -39,7 +39,7 @@ class WaitListReads(WaitListStore, Protocol):
         """Return the due times of up to 1,000 delayed jobs, earliest first, excluding unroutable ones."""
         check_page(limit)
         (first,) = self.read_wait_lists([ListHead(LATER, limit)]).heads
-        return tuple(DueTime(one.queue, one.place) for one in first)
+        return tuple(DueTime(one.queue, one.position) for one in first)
 
     def waiting_since(self, queues: Sequence[str]) -> Mapping[str, int]:
         """Return the time (ms) since which each queue's next job has waited, omitting queues with no ready job."""

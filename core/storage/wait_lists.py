@@ -44,7 +44,7 @@ SPANS: Final = {JobState.DELAYED: (LATER, WAITING), JobState.WAITING: span_of(WA
 
 def is_unfinished_fork(job: JobRecord) -> bool:
     """Return True for a fork that waits for its history. No other job outside a workflow is in such a list."""
-    return job.line.startswith(STEP) and not is_member(job.id)
+    return job.list_name.startswith(STEP) and not is_member(job.id)
 
 
 def state_in(wait_list: str) -> JobState:

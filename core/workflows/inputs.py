@@ -31,7 +31,7 @@ Path = tuple[str | int, ...]
 
 @dataclass(frozen=True, slots=True)
 class StepResult:
-    """A placeholder argument for a step's result; see `callboard.result`. `place` selects one of its jobs."""
+    """A placeholder argument for a step's result; see `callboard.result`. `position` selects one of its jobs."""
 
     step: str = ""
     position: int | None = None

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.durable.steps import ADDED
 from callboard.core.errors import CodecError
-from callboard.core.execution.run_entries import read_memory
+from callboard.core.execution.run_entries import load_history
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import ByIds
 from callboard.core.lifecycle import FINISHED
@@ -98,7 +98,7 @@ def remembering(store: JobStore, job_ids: Sequence[str]) -> list[str]:
 
 def names_of(store: JobStore, job_id: str) -> list[str]:
     """Return the names of all of a job's recorded steps. Raises CodecError."""
-    return list(read_memory(store, job_id))
+    return list(load_history(store, job_id))
 
 
 def has_added(names: Iterable[str]) -> bool:

@@ -70,7 +70,7 @@ class FlowStore(KvStore, StateReader, Protocol):
             found = self.read_entries([], epoch, feed_max=limit + 1)
         return FlowChanges(found.feed[:limit], rows, len(found.feed) > limit,
                            frozenset(entry.id for entry in due).difference(also), calls, found.now_ms,
-                           sagas[0].place if sagas else None, found.entries[len(asks) :])
+                           sagas[0].position if sagas else None, found.entries[len(asks) :])
 
     def flow(self, flow_id: str) -> FlowRow | None:
         """Return a workflow as the leader last wrote it or as it was pushed, or None if it does not exist."""
@@ -124,7 +124,7 @@ class FlowStore(KvStore, StateReader, Protocol):
         left out, or has empty bytes if an earlier version stored it.
         """
         (results,) = self.read_entries([InList(RESULT, step_id)]).entries
-        return {entry.place: entry.data for entry in results}
+        return {entry.position: entry.data for entry in results}
 
 
 def put_plan(flow: str, plan: bytes, check_ms: int, *, from_now: bool = False) -> Put:
@@ -156,7 +156,7 @@ def _change(move: FlowMove, found: Mapping[str, JobRecord]) -> Change:
     moves = [Move(job_id, Event.BEGIN, delay_s) for job_id, delay_s in move.begin]
     if move.etas_ms:
         etas_ms = dict(move.etas_ms)
-        moves = [one._replace(place=etas_ms.get(one.job_id, 0)) for one in moves]
+        moves = [one._replace(position=etas_ms.get(one.job_id, 0)) for one in moves]
     if move.rerun or move.retry or move.cancel:
         moves += [
             *(Move(job_id, Event.RERUN, needed=True) for job_id in move.rerun),  # pruned meanwhile: it is decided again

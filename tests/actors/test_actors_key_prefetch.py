@@ -9,7 +9,7 @@ from kit import eventually
 
 from callboard.core.errors import StoreUnavailable
 from callboard.core.limits import handover, prefetch
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import JobState, KeyLimit
 
 JOBS = 10
@@ -25,7 +25,7 @@ class Key:
         bench.store.set_key("k", KeyLimit(2))
         self.node = bench.node(slots=4, lease_ttl_s=30.0, session_ttl_s=30.0)
         self.end("j0", "j1")
-        bench.push(JOBS, gate=pack_about(KeySpec("default", ("k",), may_wait=True)))
+        bench.push(JOBS, gate=pack_key_spec(KeySpec("default", ("k",), may_wait=True)))
         worker = self.node._parts.directory.ref("worker:default")._actor_weakref()
         eventually(lambda: worker._pool.starts.prefetched == 2 and len(self.began) == 4, 20.0, "two run, and two wait")
 

@@ -9,7 +9,7 @@ from kit import eventually
 
 from callboard.actors.admin.commands import execute
 from callboard.core.execution.prefetch import Supply
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.messages import PurgeQueue, StopKey
 from callboard.core.records import JobState, KeyLimit
 
@@ -23,7 +23,7 @@ def go(bench, monkeypatch):
     may_end = threading.Event()
     bench.handler = lambda _job: may_end.wait(60.0)
     bench.store.set_key("k", KeyLimit(10))
-    bench.push(3, gate=pack_about(KeySpec("default", ("k",))))
+    bench.push(3, gate=pack_key_spec(KeySpec("default", ("k",))))
     node = bench.node(slots=1, per_slot=3, lease_ttl_s=30.0, session_ttl_s=30.0)
     eventually(lambda: (pool := node.parts.host.executors.get("default")) and len(pool.backlog) == 2
                and bench.store.job("j0").started_ms, 20.0, "one runs, and two wait")

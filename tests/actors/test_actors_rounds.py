@@ -7,7 +7,7 @@ from kit import eventually
 
 from callboard.actors.pool import start_permits
 from callboard.core.errors import StoreUnavailable
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import KeyLimit, NewJob
 
 IDS = ["a", "b", "c"]
@@ -26,7 +26,7 @@ def began(bench):
 
 
 def run_under_one_key(bench):
-    name, gate = bench.store.job("j0").name, pack_about(KeySpec("default", ("k",)))
+    name, gate = bench.store.job("j0").name, pack_key_spec(KeySpec("default", ("k",)))
     bench.store.push([NewJob(job_id, name, "default", b"", gate=gate) for job_id in IDS])
     bench.wait_completed(1 + len(IDS))
     eventually(lambda: not bench.store.holders(IDS), 20.0, "the last end is acknowledged")

@@ -10,7 +10,7 @@ from kit import eventually
 from callboard.actors.leader.workflows import Flows
 from callboard.core.errors import StoreUnavailable
 from callboard.core.limits import handover, serial
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import JobState
 
 IDS = [f"j{number}" for number in range(10)]
@@ -23,7 +23,7 @@ class Key:
         self.began, self.may_end = [], threading.Event()
         bench.handler = self.run
         nodes = [bench.node(name, lease_ttl_s=30.0, session_ttl_s=30.0) for name in ("n1", "n2")]
-        bench.push(len(IDS), gate=pack_about(KeySpec("default", may_wait=True, serial="k")))
+        bench.push(len(IDS), gate=pack_key_spec(KeySpec("default", may_wait=True, serial="k")))
         workers = [node._parts.directory.ref("worker:default")._actor_weakref() for node in nodes]
         eventually(lambda: "j3" in self.began and any(one._pool.starts.prefetched == 3 for one in workers), 20.0,
                    "one runs, and three wait")

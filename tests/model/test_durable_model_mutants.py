@@ -8,7 +8,7 @@ from durable_checks import differences_in_memory, model_of, restarted_models
 from callboard.actors.leader import workflows
 from callboard.backends.durable import inbox_waits, run_state, stops
 from callboard.backends.durable.job_steps import JobSteps
-from callboard.backends.durable.run_state import Call, RunState
+from callboard.backends.durable.run_state import DurableCall, RunState
 from callboard.backends.durable.step_calls import StepCall
 from callboard.backends.durable.value_buffer import ValueBuffer
 from callboard.backends.executors.runs.job_runner import Run
@@ -32,7 +32,7 @@ MUTANTS = {
     "refusal: the parent gets the failure": (workflows, "with_refused_as_waiting", lambda _, *found: found),
     "replay: any changed argument is fatal": (run_state, "is_numbered", lambda _: True),
     "stop: later steps still run": (stops, "stop_of", skip),
-    "stop: the step still commits": (Call, "check_running", skip),
+    "stop: the step still commits": (DurableCall, "check_running", skip),
     "stop: it uses no attempt": (StepCall, "_count_stop", skip),
     "stop: threads are not awaited": (stops, "unfinished", lambda *_: []),
     "end: state is saved within the hooks": (Run, "within_hooks", property(lambda _: False, skip)),

@@ -47,7 +47,7 @@ def check(seed, lab):
             if action == "cancel" and model.reader:
                 queue.cancel(queue.store.pushed[-1].id)
             elif action == "forget":
-                inbox.clear(queue.store, inbox.box_of_key("key"))
+                inbox.clear(queue.store, inbox.inbox_id_of_key("key"))
             elif action == "purge":
                 callboard.Client().purge("default")
             if (index := getattr(model, action)()) is not None:

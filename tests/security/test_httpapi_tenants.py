@@ -87,7 +87,7 @@ def observe(make_api, requests, tenants):
                 seen[tenant].append((number, response.status_code))
                 if response.is_success:
                     ids[number] = response.json()["id"]
-                    _, limits = tenant_and_keys(find_job(queue.store, ids[number]).gate)
+                    _, limits = tenant_and_keys(find_job(queue.store, ids[number]).key_spec)
                     names[tenant] |= {("limit", key) for key in limits if not is_common(details["job"])}
                     names[tenant] |= {("tag", tag) for tag in queue.job(ids[number]).tags}
             elif tenant in tenants and method == "python":

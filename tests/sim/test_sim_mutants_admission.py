@@ -57,8 +57,8 @@ def rule_8_a_rate_counts_at_admission(patch):
 
     def looking(self, row, now_ms, **more):
         step = admit_or_move(self, row, now_ms, **more)
-        if step.line == ADMITTED:
-            self.capacity.count_start(row._replace(place=step.place), now_ms)
+        if step.list_name == ADMITTED:
+            self.capacity.count_start(row._replace(position=step.position), now_ms)
         return step
 
     patch(Admission, "_admit_or_move", looking)

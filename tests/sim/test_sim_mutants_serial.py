@@ -9,7 +9,7 @@ from callboard.core.durable import state
 from callboard.core.limits import stored_admission as admission
 from callboard.core.limits.admission import Admission
 from callboard.core.limits.handover import PoolTurns
-from callboard.core.limits.wait_lists import NO_TICKET, SERIAL, about_of
+from callboard.core.limits.wait_lists import NO_TICKET, SERIAL, spec_of
 from callboard.core.records import Outcome, OutcomeKind
 from callboard.core.storage import placement
 from callboard.testing.simulation.run import has_entities
@@ -20,7 +20,7 @@ SEEDS = tuple(filter(has_entities, range(1_000)))
 def rule_1_priority_counts(patch):
     first_line = placement.first_wait_list
     patch(placement, "first_wait_list", lambda key_spec, delay_ms: (
-        first_line(key_spec, delay_ms)[0], delay_ms or NO_TICKET - 60_000 * about_of(key_spec).priority))
+        first_line(key_spec, delay_ms)[0], delay_ms or NO_TICKET - 60_000 * spec_of(key_spec).priority))
 
 
 def rule_1_a_delayed_job_joins_the_head(patch):
@@ -35,7 +35,7 @@ def rule_2_a_new_leader_reads_no_tickets(patch):
 def rule_2_a_delayed_job_needs_no_ticket(patch):
     await_turn = Admission._await_turn
     patch(Admission, "_await_turn", lambda self, row, key, asked_ms: await_turn(self, row, key, asked_ms)
-          if row.id in self.serial.ids else self._try_keys(row, about_of(row.about), row.place, asked_ms))
+          if row.id in self.serial.ids else self._try_keys(row, spec_of(row.key_spec), row.position, asked_ms))
 
 
 def rule_3_a_pause_ends_the_turn(patch):

@@ -6,7 +6,7 @@ from storekit import Rig, job
 
 from callboard.actors.leader import workflows
 from callboard.actors.leader.admission import AdmissionControl
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.limits.stored_stops import order_stop
 from callboard.core.messages import StopKey
 from callboard.core.records import (
@@ -31,15 +31,15 @@ class Leader:
 
 def limited(*job_ids: str, keys: tuple[str, ...] = ("k",), tenant: str | None = None,
             **options: object) -> list[NewJob]:
-    about = pack_about(KeySpec("q", keys, tenant and Tenant(tenant), 0))
-    return [job(job_id, gate=about, **options) for job_id in job_ids]
+    spec = pack_key_spec(KeySpec("q", keys, tenant and Tenant(tenant), 0))
+    return [job(job_id, gate=spec, **options) for job_id in job_ids]
 
 
 def line_of(rig: Rig, job_id: str) -> str | None:
     """Return the job's admission wait list; ADMITTED: it holds its keys; None: neither."""
     found = rig.store.job(job_id)
     if found is not None and found.state is S.WAITING:
-        return found.line
+        return found.list_name
     return ADMITTED if rig.store.holders([job_id]) else None
 
 

@@ -9,7 +9,7 @@ from pasts import leaders_minute, pools_minute, write
 
 from callboard.core.body import encode_body
 from callboard.core.error_record import encode_error
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import (
     Assignment,
     ErrorRecord,
@@ -43,7 +43,7 @@ class MadeUp:
 
     def push(self, queue, jobs, key="", text=""):
         """So many, named charge."""
-        key_spec = pack_about(KeySpec(queue, (key,))) if key else None
+        key_spec = pack_key_spec(KeySpec(queue, (key,))) if key else None
         self._pushed += jobs
         body = encode_body("charge", {"text": text}, {})
         self.store.push([NewJob(f"j{number:06}", "charge", queue, body, max_attempts=1, gate=key_spec)

@@ -8,16 +8,16 @@ from typing import Any
 from admissionkit import Leader
 from storekit import Rig, ids, job
 
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import NewJob, OutcomeKind
 from callboard.why import reason_of
 
 
 def serial(*job_ids: str, key: str = "k", keys: tuple[str, ...] = (), tenant: str | None = None,
            may_wait: bool = True, **options: Any) -> list[NewJob]:
-    about = KeySpec(options.get("queue", "q"), keys, tenant and Tenant(tenant), options.get("priority", 0), may_wait,
-                    key)
-    return [job(job_id, gate=pack_about(about), **options) for job_id in job_ids]
+    spec = KeySpec(options.get("queue", "q"), keys, tenant and Tenant(tenant), options.get("priority", 0), may_wait,
+                   key)
+    return [job(job_id, gate=pack_key_spec(spec), **options) for job_id in job_ids]
 
 
 class Cluster:

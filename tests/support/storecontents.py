@@ -27,5 +27,6 @@ def everything(rig: Rig, admin: redis.Redis) -> dict[bytes, object]:
 
 def comparable(seen: JobRecord | None) -> object:
     """Without the numbers that each store makes in its own way."""
-    return seen and seen._replace(ref=0, token=seen.token is not None, place=0 if seen.due_ms == 0 else seen.place,
+    return seen and seen._replace(ref=0, token=seen.token is not None,
+                                  position=0 if seen.due_ms == 0 else seen.position,
                                   history=[run._replace(token=None) for run in seen.history])

@@ -20,7 +20,7 @@ from workflowkit import jobs_of, step
 from callboard.actors.leader import workflows
 from callboard.actors.leader.admission import AdmissionControl
 from callboard.core.errors import QueueError
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.limits.wait_lists import unpack_joined
 from callboard.core.records import JobState, KeyLimit, NewJobs, Outcome, OutcomeKind
 from callboard.core.storage.change_feed import LIMITED
@@ -244,7 +244,7 @@ class Twins(RuleBasedStateMachine):
     def jobs_are_alike(self) -> None:
         self.both(lambda twin: {
             one.id: (one.state, one.attempts, one.losses, one.doubts, one.due_ms, one.expires_ms, one.error,
-                     one.line, one.place, one.body)
+                     one.list_name, one.position, one.body)
             for state in JobState for one in twin.store.jobs(state, None, 1_000)})
         self.both(lambda twin: twin.store.job_states(self.ids))
         self.both(lambda twin: twin.store.counts(["q"]))
@@ -268,7 +268,7 @@ def unversioned(rows) -> list:
 
 def about(keys: tuple[str, ...], tenant: str | None = None) -> bytes:
     """Return a job's encoded key spec."""
-    return pack_about(KeySpec("q", keys, tenant and Tenant(tenant), 0))
+    return pack_key_spec(KeySpec("q", keys, tenant and Tenant(tenant), 0))
 
 
 def feed_summary(found: FlowChanges) -> tuple[object, ...]:

@@ -102,21 +102,22 @@ class KvOperations(MemoryBase):
         for move, row in zip(moves, rows, strict=True):
             if row.state is not JobState.FORGOTTEN:  # a failed job may just have been pruned by another's end
                 table.move(row, move.event, facts.now_ms, delay_s=delay_of(move, facts.now_ms), error=move.error,
-                           ordered=Spot(move.line, move.place))
+                           ordered=Spot(move.list_name, move.position))
         return sum(row.state is JobState.READY for row in rows)
 
 
 def _waiters(table: Table, ask: Waiters) -> tuple[KvEntry, ...]:
     joined = [new.wait_list for one in islice(table.feed.values(), JOINED_MAX)
               if one.job_id == LIMITED and (new := unpack_joined(one.data))]
-    return tuple(KvEntry(row.job.id, ABSENT, line, row.place, row.job.gate or b"")
-                 for line in ([ask.line] if ask.line else joined[-1:]) for row in table.first_of(line, ask.limit))
+    return tuple(KvEntry(row.job.id, ABSENT, list_name, row.position, row.job.key_spec or b"")
+                 for list_name in ([ask.list_name] if ask.list_name else joined[-1:])
+                 for row in table.first_of(list_name, ask.limit))
 
 
 def _facts(table: Table, changes: Sequence[Change], now_ms: int) -> Facts:
-    entries = {(one.kind, one.id): (entry.version, entry.place) for change in changes for one in change.expects
+    entries = {(one.kind, one.id): (entry.version, entry.position) for change in changes for one in change.expects
                if (entry := table.entries.of_kind(one.kind).get(one.id)) is not None}
-    jobs = {job_id: JobFacts(row.state, row.step, row.token, row.line) for job_id in named_jobs(changes)
+    jobs = {job_id: JobFacts(row.state, row.step, row.token, row.list_name) for job_id in named_jobs(changes)
             if (row := table.by_id.get(job_id)) is not None}
     feed_of: dict[str, list[int]] = {}
     if any(change.unless_feed_of for change in changes):
@@ -135,7 +136,7 @@ def _write(table: Table, writes: Writes) -> int:
     for put in writes.puts:
         if put.data is not None:
             data = table.feed[put.data.n].data or b"" if isinstance(put.data, AckChanges) else put.data
-            book.put(put.kind, KvEntry(put.id, version, put.line, put.place, data))
+            book.put(put.kind, KvEntry(put.id, version, put.list_name, put.position, data))
         elif (entry := book.of_kind(put.kind).get(put.id)) is not None:
-            book.put(put.kind, KvEntry(put.id, version, put.line, put.place, entry.data))
+            book.put(put.kind, KvEntry(put.id, version, put.list_name, put.position, entry.data))
     return version

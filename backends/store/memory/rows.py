@@ -33,7 +33,7 @@ class JobRow:
     """One job. `done` is the outcome applied under its token, which makes a repeated finish harmless."""
 
     __slots__ = ("assigned_ms", "attempts", "awaited", "cancel_asked", "done", "doubts", "due_ms", "error",
-                 "expires_ms", "finished_ms", "history", "job", "line", "losses", "node", "place", "pushed_ms",
+                 "expires_ms", "finished_ms", "history", "job", "list_name", "losses", "node", "position", "pushed_ms",
                  "ref", "result", "result_until_ms", "session", "started_ms", "state", "step", "taken_ms",
                  "token")
 
@@ -43,7 +43,7 @@ class JobRow:
         self.job = job
         self.pushed_ms = now_ms
         self.due_ms = now_ms
-        self.line, self.place = "", 0
+        self.list_name, self.position = "", 0
         self.state = JobState.FORGOTTEN  # in no index
         self.step = Step.HANDLE
         self.attempts = 0
@@ -68,7 +68,7 @@ class JobRow:
     @property
     def limited(self) -> bool:
         """True if the job needs admission."""
-        return self.job.gate is not None
+        return self.job.key_spec is not None
 
     @property
     def flow(self) -> bool:
@@ -116,7 +116,7 @@ class JobRow:
             self.ref, job.id, token, job.name, job.queue, job.body,
             attempt_number(self.attempts, self.step), self.losses, self.step, job.max_attempts, job.timeout_s,
             job.backoff, self.error, job.has_failed_hook, self.pushed_ms, self.doubts, job.at_most_once,
-            job.result_ttl_s > 0, self.due_ms, job.name, job.gate is not None, not self.history,
+            job.result_ttl_s > 0, self.due_ms, job.name, job.key_spec is not None, not self.history,
         )
 
     def record(self, now_ms: int, progress: ProgressView | None) -> JobRecord:
@@ -131,7 +131,8 @@ class JobRow:
             expires_ms=known_expiry_ms(self.expires_ms), assigned_ms=self.assigned_ms, taken_ms=self.taken_ms,
             started_ms=self.started_ms, result=None if over else self.result, result_until_ms=self.result_until_ms,
             progress=progress, history=decode_history(self.history), ref=self.ref, stored_name=job.name,
-            line=self.line, place=self.place, gate=job.gate, options=pack_options(options_of(job)),
+            list_name=self.list_name, position=self.position, key_spec=job.key_spec,
+            options=pack_options(options_of(job)),
         )
 
 
@@ -180,7 +181,7 @@ class Heap:
 
 
 def _position(row: JobRow) -> int:
-    return row.place
+    return row.position
 
 
 def _due(row: JobRow) -> int:

@@ -241,4 +241,5 @@ def _own_entries(of_clusters: Sequence[StoredEntry]) -> list[StoredEntry]:
                     if entry.id == counter), default=0)
 
     puts = [*counters.first_entries(secrets.token_hex(16), last(counters.TERMS), last(counters.LOCKS)), put_owners(())]
-    return [StoredEntry(put.id, put.kind, new_version(), put.line, put.place, cast("bytes", put.data)) for put in puts]
+    return [StoredEntry(put.id, put.kind, new_version(), put.list_name, put.position, cast("bytes", put.data))
+            for put in puts]

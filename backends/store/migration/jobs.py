@@ -74,13 +74,13 @@ class OldKeySpec(NamedTuple):
     """The separate row of a job with limits.
 
     Attributes:
-        line: Its wait list: "" if it was admitted, "!" if it was in none.
-        about: See `core/limits/key_spec.py`.
+        list_name: Its wait list: "" if it was admitted, "!" if it was in none.
+        key_spec: See `core/limits/key_spec.py`.
     """
 
-    line: str
-    place: int
-    about: bytes
+    list_name: str
+    position: int
+    key_spec: bytes
 
 
 class LastRun(NamedTuple):
@@ -116,7 +116,7 @@ class OldJob(NamedTuple):
         name: The stored name.
         state: The stored state, never WAITING.
         cancel: Its execution was asked to stop. For a forgotten job, its id is free.
-        limited: It needs admission. `gate` is its limits row, if found.
+        limited: It needs admission. `key_spec` is its limits row, if found.
         damage: A description of its unreadable part. A damaged job must not run.
     """
 
@@ -142,7 +142,7 @@ class OldJob(NamedTuple):
     progress: ProgressView | None = None
     remembered: bytes | None = None
     limited: bool = False
-    gate: OldKeySpec | None = None
+    key_spec: OldKeySpec | None = None
     damage: str = ""
 
     @property
@@ -178,7 +178,7 @@ class Batch(NamedTuple):
     pushed_ms: int
     expires_ms: int | None
     unique: str | None
-    gate: bytes | None
+    key_spec: bytes | None
     options: BatchOptions
     body: bytes
 
@@ -214,7 +214,7 @@ class Carried(NamedTuple):
     """
 
     was: OldJob
-    pack: Batch
+    batch: Batch
     where: Spot | End
     life: Life
     last_run: RunRecord | None
@@ -225,7 +225,7 @@ class Carried(NamedTuple):
     @property
     def state(self) -> JobState:
         """The state after the migration."""
-        return state_in(self.where.line) if isinstance(self.where, Spot) else self.where.state
+        return state_in(self.where.list_name) if isinstance(self.where, Spot) else self.where.state
 
     @property
     def ends_now(self) -> bool:
@@ -247,14 +247,14 @@ class Carried(NamedTuple):
 
     def stored(self, history: bytes) -> StoredBatch:
         """Return it as a batch, given its old history as encoded by `core/storage/history.py`."""
-        batch, life, last = self.pack, self.life, self.life.run
+        batch, life, last = self.batch, self.life, self.life.run
         run = RangeRun() if last is None else RangeRun(
             *parts_of(last.token), None, last.node, last.assigned_ms or 0, last.taken_ms or 0, last.started_ms or 0)
         row = JobLife(life.attempts, life.losses, life.doubts, int(life.step), JobFlags(has_entries=self.has_entries),
                       batch.due_ms, life.error or b"", add_run(history, self.last_run) if self.last_run else history)
         where = self.where if isinstance(self.where, Spot) else self.where.stored()
         return StoredBatch(batch.number, batch.id, 1, batch.queue, batch.name, batch.priority, batch.due_ms,
-                           batch.pushed_ms, batch.expires_ms or 0, batch.unique or "", batch.gate,
+                           batch.pushed_ms, batch.expires_ms or 0, batch.unique or "", batch.key_spec,
                            pack_options(batch.options), batch.body,
                            [StoredRange(0, 1, where, run, row if self.has_life else None)])
 
@@ -263,14 +263,15 @@ def carried(was: OldJob, scene: Scene) -> Carried:
     """Convert an old job."""
     if was.state is JobState.FORGOTTEN:
         was = was._replace(body=b"", life=Life(), progress=None, remembered=None)
-    if was.state in LIVE and was.limited and was.gate is None:  # without the row it would exceed its limits
+    if was.state in LIVE and was.limited and was.key_spec is None:  # without the row it would exceed its limits
         was = was._replace(damage=was.damage or "the row that names its limits is gone")
     job, last_run = _settled(was, scene)
     name = job.name if job.name == FLOW_NAME else job.name.removeprefix(_NEWER)
     where = _spot(job, scene) if job.state in LIVE else _end(job, scene)
     ends_now = was.state in LIVE and job.state not in LIVE
     batch = Batch(job.ref, job.id, job.queue, name, job.priority, job.due_ms if job.due_ms < WAITS_FROM_MS else 0,
-                  job.pushed_ms, job.expires_ms, job.unique, job.gate.about if job.limited and job.gate else None,
+                  job.pushed_ms, job.expires_ms, job.unique,
+                  job.key_spec.key_spec if job.limited and job.key_spec else None,
                   job.options if name == job.name else job.options._replace(sealed_name=job.name), job.body)
     keeps_key = job.options.unique_until is UniqueUntil.PERIOD and job.state not in CALLED_OFF
     return Carried(was, batch, where, job.life, last_run, _entries(was, batch, where, scene),
@@ -283,7 +284,7 @@ def counts_of(jobs: Iterable[Carried]) -> dict[str, Counter[str]]:
     counts: dict[str, Counter[str]] = {}
     for job in jobs:
         if (counter := COUNTERS.get(job.state)) is not None:
-            of_queue = counts.setdefault(job.pack.queue, Counter())
+            of_queue = counts.setdefault(job.batch.queue, Counter())
             of_queue[counter] += 1
             of_queue["cancelled"] += job.ends_now and job.state is JobState.CANCELLED
     return counts
@@ -356,7 +357,7 @@ def _after(job: OldJob, event: Event, error: bytes | None, scene: Scene) -> OldJ
     if then.due is Due.KEPT:
         return job
     job = job._replace(due_ms=due_ms(then.due, scene.now_ms, 0.0))
-    return job._replace(rank=_ready(job, scene).place)
+    return job._replace(rank=_ready(job, scene).position)
 
 
 def _ready(job: OldJob, scene: Scene) -> Spot:
@@ -367,25 +368,26 @@ def _ready(job: OldJob, scene: Scene) -> Spot:
 def _spot(job: OldJob, scene: Scene) -> Spot:
     """Return the job's wait list and position. A ready job keeps its rank even if its queue's aging has changed."""
     if job.state is JobState.READY:
-        spot = _ready(job, scene)._replace(place=job.rank)
+        spot = _ready(job, scene)._replace(position=job.rank)
     elif job.due_ms < WAITS_FROM_MS:
         spot = Spot(LATER, job.due_ms)
-    elif job.limited and job.gate is not None:
-        spot = _limited_spot(job, job.gate, scene)
+    elif job.limited and job.key_spec is not None:
+        spot = _limited_spot(job, job.key_spec, scene)
     else:
         spot = Spot((FLOW if job.name == FLOW_NAME else STEP) + job.queue, job.pushed_ms)
-    return spot._replace(place=max(-NUMBER_MAX, min(spot.place, NUMBER_MAX)))
+    return spot._replace(position=max(-NUMBER_MAX, min(spot.position, NUMBER_MAX)))
 
 
 def _limited_spot(job: OldJob, key_spec: OldKeySpec, scene: Scene) -> Spot:
     """Return the position of a job with limits. Only its wait list or the change feed shows that its step began."""
-    if key_spec.line == "later":
-        return Spot(ADMIT_LATER, key_spec.place)
-    if (kind := _LIST_PREFIXES.get(key_spec.line[:2])) is not None:
-        wait_list = kind + key_spec.line[2:].replace("\n", " ", 1)
+    if key_spec.list_name == "later":
+        return Spot(ADMIT_LATER, key_spec.position)
+    if (kind := _LIST_PREFIXES.get(key_spec.list_name[:2])) is not None:
+        wait_list = kind + key_spec.list_name[2:].replace("\n", " ", 1)
         if len(wait_list) <= LIST_NAME_MAX and wait_list.isprintable():
-            return Spot(wait_list, key_spec.place)
-    if key_spec.line == "!" and is_member(job.id) and job.due_ms < WAIT_LISTS_FROM_MS and job.id not in scene.asked_ms:
+            return Spot(wait_list, key_spec.position)
+    if (key_spec.list_name == "!" and is_member(job.id) and job.due_ms < WAIT_LISTS_FROM_MS
+            and job.id not in scene.asked_ms):
         return Spot(STEP + job.queue, job.pushed_ms)
     return Spot(ADMIT_LATER, scene.asked_ms.get(job.id, scene.now_ms))
 
@@ -400,11 +402,12 @@ def _end(job: OldJob, scene: Scene) -> End:
 def _entries(was: OldJob, batch: Batch, where: Spot | End, scene: Scene) -> list[Put]:
     """Return the job's key-value entries. A ready or delayed job counts as admitted, whatever its limits row said."""
     puts: list[Put] = []
-    if batch.gate is not None and isinstance(where, Spot) and state_in(where.line) is not JobState.WAITING:
-        puts.append(put_holds(was.id, batch.gate))
+    if batch.key_spec is not None and isinstance(where, Spot) and state_in(where.list_name) is not JobState.WAITING:
+        puts.append(put_holds(was.id, batch.key_spec))
     if was.progress is not None and was.life.run is not None and was.state not in HELD:
         fraction, message, at_ms = was.progress
-        puts.append(put_progress(was.id, was.life.run.token, fraction, message)._replace(place=at_ms, from_now=False))
+        puts.append(put_progress(was.id, was.life.run.token, fraction, message)._replace(position=at_ms,
+                                                                                         from_now=False))
     if was.remembered is not None:
-        puts.append(put_steps(was.id, was.remembered)._replace(place=scene.now_ms, from_now=False))
+        puts.append(put_steps(was.id, was.remembered)._replace(position=scene.now_ms, from_now=False))
     return puts

@@ -138,7 +138,7 @@ class Ledger(msgspec.Struct, frozen=True):
             except UNREADABLE as error:
                 unreadable.append(_named(part, entry.name, error))
         held = [job for job in jobs if job.was.state in HELD]
-        damaged = [f"{job.pack.id[:ID_MAX]!a} ({job.was.damage})" for job in jobs if job.was.damage]
+        damaged = [f"{job.batch.id[:ID_MAX]!a} ({job.was.damage})" for job in jobs if job.was.damage]
         progress = sum(job.was.progress is not None for job in held)
         known = sum(job.state is not JobState.FORGOTTEN for job in jobs)
         return jobs, msgspec.structs.replace(
@@ -170,7 +170,7 @@ def _with_states(counts: Mapping[str, int], jobs: Iterable[Carried]) -> dict[str
 
 def _checked(put: Put) -> Put:
     """Validate an entry for every store, so that an invalid one can't fail the others' write."""
-    (put.id + put.line).encode()  # raises for invalid UTF-8
+    (put.id + put.list_name).encode()  # raises for invalid UTF-8
     check([Change([put])])
     if not isinstance(put.data, bytes):
         raise TypeError("its data is not bytes")

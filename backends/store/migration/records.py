@@ -103,7 +103,7 @@ class StoredRange(NamedTuple):
         """The state of its jobs."""
         if isinstance(self.where, Holder):
             return JobState.RUNNING if self.run.taken_ms else JobState.ASSIGNED
-        return state_in(self.where.line) if isinstance(self.where, Spot) else self.where.state
+        return state_in(self.where.list_name) if isinstance(self.where, Spot) else self.where.state
 
     @property
     def is_isolated(self) -> bool:

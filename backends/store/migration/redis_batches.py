@@ -44,7 +44,7 @@ _NO_RUN: Final = RangeRun()
 def write_batch(out: Commands, batch: StoredBatch) -> None:
     """Add the commands that store a batch, and that count its held and failed jobs."""
     where = batch.ranges[0].where
-    wait_list = where.line if isinstance(where, Spot) and where.line != batch.queue else ""
+    wait_list = where.list_name if isinstance(where, Spot) and where.list_name != batch.queue else ""
     out.add("HSET", "packs", batch.id, pack_arguments(
         batch.number, 0, batch.jobs, batch.queue, batch.name, batch.priority, batch.due_ms, batch.pushed_ms,
         batch.expires_ms, batch.unique, False if batch.key_spec is None else batch.key_spec, batch.options, wait_list,
@@ -102,17 +102,17 @@ class _RangeWriter:
 
     def _wait(self, spot: Spot) -> None:
         out, batch = self._out, self._batch
-        self._join(f"waits:{spot.line}", spot.place)
-        if spot.line.startswith("/"):
-            out.add("ZADD", "waits", 0, spot.line)
-        if spot.line == LATER:
-            self._join(f"later:{batch.queue}", spot.place)
-        elif spot.line.startswith(FOR_ADMISSION):
+        self._join(f"waits:{spot.list_name}", spot.position)
+        if spot.list_name.startswith("/"):
+            out.add("ZADD", "waits", 0, spot.list_name)
+        if spot.list_name == LATER:
+            self._join(f"later:{batch.queue}", spot.position)
+        elif spot.list_name.startswith(FOR_ADMISSION):
             self._join(f"asks:{batch.queue}", 0)
         if batch.jobs > 1:
-            out.add("HSET", "moved", self._field, pack_arguments(spot.line))
+            out.add("HSET", "moved", self._field, pack_arguments(spot.list_name))
         if batch.expires_ms and self._range.can_expire:
-            out.put(Put("expires", self._field, self._name.encode(), place=batch.expires_ms))
+            out.put(Put("expires", self._field, self._name.encode(), position=batch.expires_ms))
 
     def _hold(self, holder: Holder) -> None:
         out, one, run, queue = self._out, self._range, self._range.run, self._batch.queue

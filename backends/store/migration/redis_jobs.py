@@ -150,9 +150,9 @@ class RedisJobs:
         if ended := [job for job in jobs if job.in_feed]:
             first = number(self._keys.ask("HGET", "store", "news")) + 1
             for n, job in enumerate(ended, first):
-                out.add("ZADD", "told", n, pack_arguments(n, job.pack.id, int(job.state), b""))
+                out.add("ZADD", "told", n, pack_arguments(n, job.batch.id, int(job.state), b""))
             out.add("HSET", "store", "news", first + len(ended) - 1)
-        freed = {(job.pack.unique, job.pack.number) for job in jobs if job.frees_key and job.pack.unique}
+        freed = {(job.batch.unique, job.batch.number) for job in jobs if job.frees_key and job.batch.unique}
         for key, value in self._keys.beside("unique", {key for key, _ in freed}).items():
             if (holder := _holder(value)) and (key, holder[1]) in freed:
                 out.add("HDEL", "unique", key)
@@ -228,7 +228,7 @@ def _slots(pools: bytes | None) -> list[int]:
 
 # A job in the old Redis layout: a binary row, and its fields in six other hashes.
 
-class Row(NamedTuple):
+class JobFields(NamedTuple):
     """A job's fixed-width fields and three strings. A timestamp that is not set is 0."""
 
     version: int
@@ -263,7 +263,7 @@ class Row(NamedTuple):
         return bool(self.flags & _LIMITED)
 
 
-def row_of(data: bytes) -> Row | None:
+def row_of(data: bytes) -> JobFields | None:
     """Parse a row, or return None if it is malformed."""
     names: list[str] = []
     position = _ROW.size
@@ -274,7 +274,7 @@ def row_of(data: bytes) -> Row | None:
             position += 2 + length
     except struct.error:
         return None
-    row = Row._make((*_ROW.unpack_from(data), *names))
+    row = JobFields._make((*_ROW.unpack_from(data), *names))
     sound = row.version == 1 and row.state <= JobState.CANCELLED and row.step < len(Step) and len(data) == position
     return row if sound else None
 
@@ -286,7 +286,7 @@ def ref_of(field: str) -> int:
     return int(field)
 
 
-def old_job(ref: str, row: Row | None, beside: Sequence[bytes | None], nodes: Mapping[str, bytes | None],
+def old_job(ref: str, row: JobFields | None, beside: Sequence[bytes | None], nodes: Mapping[str, bytes | None],
             key_specs: Mapping[str, bytes | None]) -> OldJob:
     """Assemble an old job.
 

@@ -127,9 +127,9 @@ class Commands:
     def put(self, put: Put, version: int = 0) -> None:
         """Write a key-value entry, which must be new or unchanged, with this version or else the write's."""
         key = f"notes:{put.kind}"
-        self.add("HSET", key, put.id, pack_arguments(version or self._version, put.line, put.place, put.data))
-        self.add("ZADD", f"{key}:in:{put.line}", put.place, put.id)
-        self.add("ZADD", f"{key}:lines", 0, put.line)
+        self.add("HSET", key, put.id, pack_arguments(version or self._version, put.list_name, put.position, put.data))
+        self.add("ZADD", f"{key}:in:{put.list_name}", put.position, put.id)
+        self.add("ZADD", f"{key}:lines", 0, put.list_name)
 
     def packed(self) -> list[tuple[str, bytes, list[bytes]]]:
         """Return the commands in the format of marks.lua."""

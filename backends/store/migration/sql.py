@@ -188,7 +188,7 @@ class OldSql:
     def _write(self, puts: Sequence[Put]) -> None:
         version = new_version()
         self._link.many("INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)",
-                        [(put.kind, put.id, version, put.line, put.place, put.data) for put in puts])
+                        [(put.kind, put.id, version, put.list_name, put.position, put.data) for put in puts])
 
 
 # The tables and columns to add to an old SQL store, and those to drop after the migration.

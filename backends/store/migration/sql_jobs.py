@@ -93,10 +93,11 @@ class SqlJobs:
 
     def _write(self, jobs: Sequence[Carried]) -> None:
         write_batches(self._link, [job.stored(job.life.history or b"") for job in jobs])
-        insert(self._link, table("news", "id", "state"), [(job.pack.id, int(job.state)) for job in jobs if job.in_feed])
+        insert(self._link, table("news", "id", "state"),
+               [(job.batch.id, int(job.state)) for job in jobs if job.in_feed])
         if puts := [put for job in jobs for put in job.entries]:
             self._write_entries(puts)
-        if freed := [(job.pack.unique, job.pack.id) for job in jobs if job.frees_key]:
+        if freed := [(job.batch.unique, job.batch.id) for job in jobs if job.frees_key]:
             self._link.many("DELETE FROM callboard_keys WHERE unique_key = ? AND id = ?", freed)
 
     def _close(self, now_ms: int) -> None:

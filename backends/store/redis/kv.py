@@ -74,7 +74,7 @@ def _ask(ask: Ask) -> tuple[object, ...]:
     if isinstance(ask, Scan):
         pattern = re.sub(r"[\\*?\[\]]", r"\\\g<0>", ask.prefix) + "*"
         return ask.kind, pattern, ask.limit, False, False, ask.cursor[-1] if ask.cursor else "0"
-    return ask.kind, ask.line, ask.limit, ask.first, False if ask.last is None else ask.last
+    return ask.kind, ask.list_name, ask.limit, ask.first, False if ask.last is None else ask.last
 
 
 def _entry(entry_id: bytes, version: float, list_name: bytes, position: float, data: bytes) -> KvEntry:

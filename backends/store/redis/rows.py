@@ -42,10 +42,10 @@ if TYPE_CHECKING:
     from callboard.core.records import SessionId
 
 _TEXT_MAX: Final = 255
-_PACK_PARTS: Final = 14
+_BATCH_PARTS: Final = 14
 _HAS_RUN: Final = 2 | 4
 """The flags in `lives` for a history and for key-value entries."""
-_NO_PACK: Final[Any] = (None,) * _PACK_PARTS
+_NO_BATCH: Final[Any] = (None,) * _BATCH_PARTS
 _BODIES: Final = (bytes, int)
 _HANDLE: Final = Step.HANDLE
 _make: Final = tuple.__new__
@@ -61,7 +61,7 @@ def taken_job(run: bytes, epoch: int, assignment: int, batch: bytes, more: Any,
         CodecError: The data is malformed.
     """
     found = _unpack(batch)
-    found = found[:_PACK_PARTS] if type(found) is list and len(found) >= _PACK_PARTS else _NO_PACK
+    found = found[:_BATCH_PARTS] if type(found) is list and len(found) >= _BATCH_PARTS else _NO_BATCH
     number, _, _, queue, name, _, due_ms, pushed_ms, _, _, key_spec, packed, _, body = found
     if not (type(number) is type(due_ms) is type(pushed_ms) is int and type(body) in _BODIES
             and type(name) is type(queue) is type(packed) is bytes):  # a `match` takes three times as long
@@ -180,8 +180,8 @@ def job_record(found: Sequence[Any]) -> JobRecord:
             result=result or None, result_until_ms=kept_ms or None,
             progress=progress_in(progress[0], int(progress[1]), token, runs) if progress else None,
             history=runs, ref=ref_of(int(number), position_in_batch), stored_name=options.sealed_name or named,
-            line=shown_text(wait_list), place=position, gate=key_spec if isinstance(key_spec, bytes) else None,
-            options=pack_options(options))
+            list_name=shown_text(wait_list), position=position,
+            key_spec=key_spec if isinstance(key_spec, bytes) else None, options=pack_options(options))
     except (ValueError, TypeError, AttributeError, OverflowError, CodecError) as problem:
         raise StoreError(f"the batch of job {job_id[:_TEXT_MAX]!r} in the job store can't be read: another program has "
                          "written it", job=job_id, cause=problem) from problem

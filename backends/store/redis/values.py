@@ -86,7 +86,7 @@ def _group(jobs: list[NewJob]) -> list[object]:
     position = [index] if has_eta(first) else index
     return [first.queue, first.priority, wait_list, position, expires_ms, period_ms, [job.id for job in jobs],
             [job.body for job in jobs], first.unique is not None and [job.unique for job in jobs],
-            False if first.gate is None else first.gate, first.name, pack_options(options_of(first)),
+            False if first.key_spec is None else first.key_spec, first.name, pack_options(options_of(first)),
             MEMBER in first.id]
 
 

@@ -128,7 +128,7 @@ def _waiting_flows(tx: Tx, limit: int, before: PageMark) -> JobsInOrder:
         if wait_list is None:
             break
         batch = -(-before.ref // BATCH_SPAN)
-        found += starmap(_single, tx.run("board.list_before", wait_list, before.place, batch, limit + 1))
+        found += starmap(_single, tx.run("board.list_before", wait_list, before.position, batch, limit + 1))
     found.sort(reverse=True)
     return _in_order(tx, found[:limit], found[limit - 1] if len(found) > limit else None, len(found))
 
@@ -174,21 +174,22 @@ def _rows(tx: Tx, state: JobState, last: PageMark | None, most: int) -> Sequence
         position, ref, _ = last or _LAST
         return tx.run("board.ended_before", int(state), position, *split_ref(ref), most).fetchall()
     first, till = SPANS[state]
-    mark = last if last is not None and last.line >= first else _FIRST._replace(line=first)
-    return tx.run("board.lists_after", mark.line, *_behind(mark), till, most).fetchall()
+    mark = last if last is not None and last.list_name >= first else _FIRST._replace(list_name=first)
+    return tx.run("board.lists_after", mark.list_name, *_behind(mark), till, most).fetchall()
 
 
 def _behind(mark: PageMark) -> tuple[int, int, int]:
     """Return the index key (place, pack, till) above which ranges have jobs after the mark."""
     batch, at = split_ref(mark.ref)
-    return mark.place, batch, at + 1
+    return mark.position, batch, at + 1
 
 
 def _marks(run: tuple[Any, ...], after: PageMark | None, *, back: bool) -> Iterator[PageMark]:
     """Yield the marks of a range's jobs in either direction, resuming at `after` if that lies in the range."""
     position, batch, first, till, wait_list = run[:5]
     low, high = ref_of(batch, first), ref_of(batch, till)
-    if after is not None and after.place == position and wait_list in {"", after.line} and low <= after.ref < high:
+    if after is not None and after.position == position and wait_list in {"",
+                                                                          after.list_name} and low <= after.ref < high:
         low, high = (low, after.ref) if back else (after.ref + 1, high)
     return (PageMark(position, ref, wait_list) for ref in range(low, high)[:: -1 if back else 1])
 

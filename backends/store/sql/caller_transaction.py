@@ -14,7 +14,7 @@ _WRAPPINGS_MAX: Final = 5
 _LOOP_DRIVERS: Final = frozenset({"aiosqlite", "asyncpg", "aiomysql", "asyncmy"})
 
 
-class Seen(NamedTuple):
+class PushSnapshot(NamedTuple):
     """The store state that a transactional push needs, read just before from outside the caller's transaction.
 
     The caller's snapshot may be stale, and rows that an INSERT conflicts with stay locked until the caller commits.

@@ -39,20 +39,20 @@ class Running:
     def __init__(self, rows: Iterable[AssignmentRow]) -> None:
         """Index the rows."""
         self.single: dict[object, AssignmentRow] = {}  # single-job batches, by their `Held`
-        self._of_pack: dict[int, list[AssignmentRow]] = {}
+        self._of_batch: dict[int, list[AssignmentRow]] = {}
         for row in rows:
             batch, _, _, batch_id, batch_jobs, epoch, assignment, _, _, _ = row
             if batch_jobs == 1:
                 self.single[batch * BATCH_SPAN, batch_id, (epoch, assignment * ASSIGNMENT_SPAN)] = row
             else:
-                self._of_pack.setdefault(batch, []).append(row)
+                self._of_batch.setdefault(batch, []).append(row)
 
     def having(self, held: Held, jobs: int = 1) -> Iterator[tuple[AssignmentRow, Run]]:
         """Yield each range and its overlap with the `jobs` jobs from `held` on, if ids and tokens match."""
         if (single := self.single.get(held)) is not None:
             yield single, (0, 1)
         batch, at = split_ref(held.ref)
-        for row in self._of_pack.get(batch, ()):
+        for row in self._of_batch.get(batch, ()):
             _, first, till, batch_id, batch_jobs, epoch, assignment, *_ = row
             if (first < at + jobs and at < till and held.token == (epoch, assignment * ASSIGNMENT_SPAN + at)
                     and held.id == id_in(batch_id, batch_jobs, at)):

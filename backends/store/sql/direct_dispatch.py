@@ -44,8 +44,8 @@ class DirectDispatcher:
         self._queue = row.queue
         self._notify_before_commit = tell
         ((_, key, _, _),) = row.own
-        self._plain = int(key is None and row.common.gate is None)
-        self.pack = 0
+        self._plain = int(key is None and row.common.key_spec is None)
+        self.batch = 0
         self._locked = tx.ask("dispatch.lock", self.epoch, self.session, row.queue)
         self._room = tx.ask("dispatch.room", self.session, self.pool, row.queue)
 
@@ -61,7 +61,7 @@ class DirectDispatcher:
         ttl_s, heartbeat_ms = self._locked[0]
         if heartbeat_ms is None or not beats(tx.now_ms - heartbeat_ms, ttl_s * 1000):
             return False
-        self.pack = batch
+        self.batch = batch
         tx.do("dispatch.assign", self.session, self._queue, self.pool, self.epoch, tx.now_ms, batch, self._plain)
         tx.moved(self._queue, None, JobState.RUNNING)
         tx.hold(self.session, self._queue, 1)

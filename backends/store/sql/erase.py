@@ -39,11 +39,11 @@ class ErasePart(Part):
                 if row.state in FINISHED:
                     tx.moved(row.queue, row.state, None, 1)
             cuts.flush()
-            drop_lives(tx, [(row.pack, row.at) for row in rows if row.lived], [row.id for row in rows])
-            drop_bodies(tx, [(row.pack, row.jobs, row.at, row.at + 1) for row in batched])
-            tx.do_for("changes.drop_packs", [row.pack for row in rows if row.jobs == 1])
+            drop_lives(tx, [(row.batch, row.at) for row in rows if row.lived], [row.id for row in rows])
+            drop_bodies(tx, [(row.batch, row.jobs, row.at, row.at + 1) for row in batched])
+            tx.do_for("changes.drop_packs", [row.batch for row in rows if row.jobs == 1])
             heads = heads_of(row.id for row in batched)
-            drop_unused_batches(tx, {row.pack: heads[row.id] for row in batched})
+            drop_unused_batches(tx, {row.batch: heads[row.id] for row in batched})
             free_keys(tx, [(one.unique_key, one.id) for some in (rows, tombstones) for one in some if one.unique_key])
 
     def tombstones(self) -> Iterator[Tombstone]:
@@ -64,7 +64,7 @@ def _drop_results(tx: Tx, rows: Sequence[JobRow]) -> None:
     """Remove these jobs' results from all ranges of their batches."""
     indexes: dict[int, list[int]] = {}
     for row in rows:
-        indexes.setdefault(row.pack, []).append(row.at)
+        indexes.setdefault(row.batch, []).append(row.at)
     found = tx.run("erase.shared_results", tx.array(list(indexes))).fetchall() if rows else ()
     for batch, range_till, first, till, results in found:
         if pieces := [(at - first, at - first + 1) for at in indexes[batch] if first <= at < till]:

@@ -34,7 +34,7 @@ LIVING: Final = Table.WAITS, Table.HANDS
 
 def table_of(row: JobRow) -> Table | None:
     """Return the table in which the job was found. None means that another program removed its range."""
-    if row.line is not None:
+    if row.list_name is not None:
         return Table.WAITS
     if row.stored is None:
         return None
@@ -44,7 +44,8 @@ def table_of(row: JobRow) -> Table | None:
 def run_of(row: JobRow) -> Locked | None:
     """Return the job's range, which the transaction must have locked."""
     table = table_of(row)
-    return None if table is None else Locked(table, row.pack, *row.run, None if row.line is None else row.expiring_ms)
+    return None if table is None else Locked(table, row.batch, *row.run,
+                                             None if row.list_name is None else row.expiring_ms)
 
 
 def names_of(ids: Iterable[str]) -> list[str]:
@@ -134,7 +135,7 @@ class JobLocks(NamedTuple):
         own.update((table, *key) for table, call in zip(self.tables, self.locks, strict=True) for key in tx.run(*call))
         rows = self.pick([*map(job_row, tx.run(*self.read))])
         return rows, [row for row in rows
-                      if (table := table_of(row)) in self.tables and (table, row.pack, row.till) not in own]
+                      if (table := table_of(row)) in self.tables and (table, row.batch, row.till) not in own]
 
 
 def by_ref(refs: object, *tables: Table) -> JobLocks:

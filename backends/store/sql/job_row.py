@@ -50,7 +50,7 @@ class JobRow(NamedTuple):
         epoch: This and the following columns describe its last execution.
     """
 
-    pack: int
+    batch: int
     id: str
     jobs: int
     at: int
@@ -66,8 +66,8 @@ class JobRow(NamedTuple):
     limited: int
     packed: bytes
     aging_ms: int | None
-    line: str | None
-    place: int | None
+    list_name: str | None
+    position: int | None
     stored: int | None
     session: int | None
     finished_ms: int | None
@@ -92,7 +92,7 @@ class JobRow(NamedTuple):
     @property
     def ref(self) -> int:
         """The job's number in the store."""
-        return ref_of(self.pack, self.at)
+        return ref_of(self.batch, self.at)
 
     @property
     def run(self) -> tuple[int, int]:
@@ -101,7 +101,7 @@ class JobRow(NamedTuple):
 
     @property
     def state(self) -> JobState:
-        return state_of(self.line, self.stored)
+        return state_of(self.list_name, self.stored)
 
     @property
     def options(self) -> BatchOptions:

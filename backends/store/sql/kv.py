@@ -113,8 +113,8 @@ class KvPart(Part):
 
     def _call_for(self, ask: Ask) -> Call:
         if isinstance(ask, Waiters):
-            if ask.line or "feed.joiners" not in self._dialect.statements:
-                return "feed.waiters", ask.line, ask.limit
+            if ask.list_name or "feed.joiners" not in self._dialect.statements:
+                return "feed.waiters", ask.list_name, ask.limit
             return "feed.joiners", JOINED_MAX, ask.limit
         if isinstance(ask, ByIds):
             return "kv.by_ids", ask.kind, self._dialect.array(list(dict.fromkeys(ask.ids)))
@@ -123,7 +123,8 @@ class KvPart(Part):
             if ask.prefix:
                 return "kv.by_prefix", ask.kind, last_id or ask.prefix, ask.prefix + _LAST_CHARACTER, last_id, ask.limit
             return "kv.scan", ask.kind, list_name, position, last_id, ask.limit
-        return "kv.in_wait_list", ask.kind, ask.line, ask.first, NUMBER_MAX if ask.last is None else ask.last, ask.limit
+        last = NUMBER_MAX if ask.last is None else ask.last
+        return "kv.in_wait_list", ask.kind, ask.list_name, ask.first, last, ask.limit
 
     @again
     def apply_changes(self, changes: Sequence[Change], epoch: Epoch | None = None, *,
@@ -149,10 +150,10 @@ class KvPart(Part):
         self._push_for(tx, held)
         return WriteResult(done, version, tx.now_ms, jobs.move(tx, held, facts.jobs) if facts.jobs else 0)
 
-    def claim_within(self, puts: Sequence[Put], connection: object, *, rings: str) -> bool:
+    def claim_within(self, puts: Sequence[Put], connection: object, *, topic: str) -> bool:
         """See `callboard.core.durable.events.Joining`."""
         try:
-            return self._claim_within(puts, connection, rings)
+            return self._claim_within(puts, connection, topic)
         except StoreUnavailable as error:
             if self._is_read_only(error.cause):
                 raise ReadOnlyTransaction(error.message, cause=error.cause) from error
@@ -161,7 +162,8 @@ class KvPart(Part):
     def _claim_within(self, puts: Sequence[Put], connection: object, topic: str) -> bool:
         with self._visit(connection) as tx:
             version = new_version()
-            first, *others = [(one.kind, one.id, version, one.line, one.place + one.from_now * tx.now_ms, one.data)
+            first, *others = [(one.kind, one.id, version, one.list_name, one.position + one.from_now * tx.now_ms,
+                               one.data)
                               for one in puts]
             if tx.run("kv.claim_if_new", *first).rowcount != 1:
                 return False
@@ -186,8 +188,8 @@ class KvPart(Part):
 def _entries(ask: Ask, rows: Iterable[tuple[Any, ...]], now_ms: int) -> tuple[KvEntry, ...]:
     """Convert rows to entries. Those not yet due are dropped here, as the store's time arrives in the same reply."""
     if isinstance(ask, Waiters):
-        return tuple(islice((KvEntry(id_in(batch_id, jobs, at), ABSENT, line, position, bytes(gate or b""))
-                             for batch_id, jobs, first, till, line, position, gate in rows
+        return tuple(islice((KvEntry(id_in(batch_id, jobs, at), ABSENT, list_name, position, bytes(key_spec or b""))
+                             for batch_id, jobs, first, till, list_name, position, key_spec in rows
                              for at in range(first, till)), ask.limit))
     last = now_ms if isinstance(ask, InList) and ask.last is None else NUMBER_MAX
     return tuple(KvEntry(entry_id, version, list_name, position, bytes(data))
@@ -232,9 +234,9 @@ def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
     sweeps, drops, puts = writes_of(changes, tx.now_ms)
     for sweep in sweeps:
         if sweep.prefix:
-            tx.do("kv.sweep_prefix", sweep.kind, sweep.line, sweep.line + _LAST_CHARACTER, sweep.last)
+            tx.do("kv.sweep_prefix", sweep.kind, sweep.list_name, sweep.list_name + _LAST_CHARACTER, sweep.last)
         else:
-            tx.do("kv.sweep", sweep.kind, sweep.line, sweep.last)
+            tx.do("kv.sweep", sweep.kind, sweep.list_name, sweep.last)
     for kind, ids in _by_kind(drops).items():
         tx.do("kv.drop", kind, tx.array(ids))
     # A missing row can't be locked, so the INSERT decides the race.
@@ -261,11 +263,11 @@ class NewWaiter(NamedTuple):
     """A row of `finding.new_waiters`."""
 
     id: str
-    pack: int
+    batch: int
     queue: str
     priority: int
     limited: int
-    line: str
+    list_name: str
     aging_ms: int | None
 
 
@@ -301,8 +303,8 @@ class NamedJobs:
                 self._locks = by_id(tx.array, others, *self._tables)
         if self._locks is not None:
             self._rows = {row.id: row for row in self._locks.rows(tx)}
-        found = {job.id: JobFacts(JobState.WAITING, Step.HANDLE, None, job.line) for job in self._waiters.values()}
-        return found | {row.id: JobFacts(row.state, Step(row.step), row.token, row.line or "")
+        found = {job.id: JobFacts(JobState.WAITING, Step.HANDLE, None, job.list_name) for job in self._waiters.values()}
+        return found | {row.id: JobFacts(row.state, Step(row.step), row.token, row.list_name or "")
                         for row in self._rows.values()}
 
     def _read_waiters(self, tx: Tx) -> None:
@@ -310,7 +312,7 @@ class NamedJobs:
         locked = {batch for batch, _ in tx.run(*lock)} if tx.concurrent else None
         for job in map(NewWaiter._make, tx.run(*read)):
             event = self._releases[job.id]
-            if ((locked is None or job.pack in locked) and state_in(job.line) is JobState.WAITING
+            if ((locked is None or job.batch in locked) and state_in(job.list_name) is JobState.WAITING
                     and meant(event, limited=bool(job.limited), flow=False) is event):
                 self._waiters[job.id] = job
 
@@ -327,23 +329,23 @@ class NamedJobs:
             if move.event in RETRIES:
                 key_holder(tx, rows[move.job_id])  # retake its unique key, unless another job holds it
             ready += changed.apply(rows[move.job_id], move.event, delay_s=delay_of(move, tx.now_ms), error=move.error,
-                                   ordered=Spot(move.line, move.place)) is JobState.READY
+                                   ordered=Spot(move.list_name, move.position)) is JobState.READY
         changed.flush()
         self.placed = [*self.placed, *changed.waits]
         parents = [rows[job_id] for job_id in started_parents(changes)]  # their flags have split them off their ranges
-        do_at(tx, "node.mark", [(row.pack, row.at + 1) for row in parents if row.started_ms is None], tx.now_ms)
+        do_at(tx, "node.mark", [(row.batch, row.at + 1) for row in parents if row.started_ms is None], tx.now_ms)
         return ready
 
     def _release(self, tx: Tx, moves: Sequence[Move]) -> int:
         """Make new waiters ready, as `Changes.apply` would. Return their number."""
         now_ms = tx.now_ms
         jobs = [(self._waiters[move.job_id], due_ms(Due.LATER, now_ms, delay_of(move, now_ms))) for move in moves]
-        do_at(tx, "cuts.leave_waits", [(job.pack, 1) for job, _ in jobs])
+        do_at(tx, "cuts.leave_waits", [(job.batch, 1) for job, _ in jobs])
         self.placed = [
-            (job.queue, storable(rank(job.priority, due, tx.know_aging(job.queue, job.aging_ms))), job.pack, 0, 1)
+            (job.queue, storable(rank(job.priority, due, tx.know_aging(job.queue, job.aging_ms))), job.batch, 0, 1)
             for job, due in jobs]
         tx.many("changes.wait", self.placed)
-        tx.many("changes.set_due", [(job.pack, 0, due) for job, due in jobs])
+        tx.many("changes.set_due", [(job.batch, 0, due) for job, due in jobs])
         for queue, count in Counter(job.queue for job, _ in jobs).items():
             tx.moved(queue, JobState.WAITING, JobState.READY, count)
             tx.became_ready(queue)

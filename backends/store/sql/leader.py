@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 class Due(NamedTuple):
     """A range of delayed jobs, as selected by the SQL part `due`."""
 
-    pack: int
+    batch: int
     first: int
     till: int
     queue: str
@@ -52,7 +52,7 @@ class Due(NamedTuple):
     due_ms: int
     losses: int
     aging_ms: int | None
-    line: str
+    list_name: str
     expires_ms: int | None
     pushed_ms: int
     history: bytes | None
@@ -134,10 +134,10 @@ class LeaderPart(Part):
         calls = grids(tx, "leader.due_among", [(batch, at + 1) for batch, at in map(split_ref, refs)])
         tx.ahead(*calls)
         others = [run for call in calls for run in map(Due._make, tx.run(*call))
-                  if run.line == LATER and run.due_ms <= tx.now_ms]
+                  if run.list_name == LATER and run.due_ms <= tx.now_ms]
         each = max(1, half // max(1, len(others)))
         moved = _shares(first, limit, {run: min(each, run.till - run.first) for run in others[:limit]})
-        self._begun = [ref_of(run.pack, run.till - 1) for run, jobs in moved
+        self._begun = [ref_of(run.batch, run.till - 1) for run, jobs in moved
                        if jobs < run.till - run.first and run.queue not in served]
         return moved
 

@@ -32,7 +32,7 @@ class Common(NamedTuple):
     due_ms: int
     pushed_ms: int
     expires_ms: int | None
-    gate: bytes | None
+    key_spec: bytes | None
     options: bytes
 
 
@@ -54,7 +54,7 @@ class Alike(NamedTuple):
 
     @property
     def state(self) -> JobState:
-        return state_in(self.spot.line)
+        return state_in(self.spot.list_name)
 
 
 def batch_id(batch: NewBatch) -> str:
@@ -83,8 +83,8 @@ class SingleRow(NamedTuple):
         due_ms: None for a job that awaits admission.
     """
 
-    line: str
-    place: int
+    list_name: str
+    position: int
     due_ms: int | None
     state: JobState
     options: bytes
@@ -97,19 +97,19 @@ def single_row(shared: tuple[Any, ...], aging_s: float) -> SingleRow | None:
     if job.expires_s is not None or job.eta_ms is not None or waits_for_others(job):
         return None
     wait_list, position = pushed_spot(job, 0, aging_s)
-    return SingleRow(wait_list, position, None if job.gate is not None else pushed_due_ms(job, 0), state_in(wait_list),
-                     pack_options(options_of(job)))
+    return SingleRow(wait_list, position, None if job.key_spec is not None else pushed_due_ms(job, 0),
+                     state_in(wait_list), pack_options(options_of(job)))
 
 
 def _alike(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
     for _, alike in groupby(jobs, shared_of):
         some = list(alike)
         # The wait list of a job with limits also depends on its id.
-        yield from [some] if some[0].gate is None else [list(part) for _, part in groupby(some, waits_for_others)]
+        yield from [some] if some[0].key_spec is None else [list(part) for _, part in groupby(some, waits_for_others)]
 
 
 def _group(first: NewJob, own: Sequence[Own], now_ms: int, aging_s: float) -> Alike:
     expires_ms = pushed_expiry_ms(first, now_ms)
     common = Common(first.queue, first.name, first.priority, pushed_due_ms(first, now_ms), now_ms, expires_ms,
-                    first.gate, pack_options(options_of(first)))
+                    first.key_spec, pack_options(options_of(first)))
     return Alike(pushed_spot(first, now_ms, aging_s), common, own)

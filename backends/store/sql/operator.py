@@ -190,7 +190,7 @@ class OperatorPart(Part):
                     changes.purge(row, till)
                     jobs += till - row.at
                 if till < tills[row.ref]:
-                    left.append((row.pack, till, tills[row.ref]))
+                    left.append((row.batch, till, tills[row.ref]))
             changes.flush()
             return jobs, left
 
@@ -324,7 +324,7 @@ class AgingPart(Part):
             with self._write_tx() as tx:
                 rows = tx.run("aging.ready_after", batch, last, queue, ALONE + queue, _BATCH_ROWS, till).fetchall()
                 tx.many("changes.move", [
-                    (row[3], storable(ready_spot(Placed(queue, *row[4:]), tx.aging_s(queue)).place), *row[:3])
+                    (row[3], storable(ready_spot(Placed(queue, *row[4:]), tx.aging_s(queue)).position), *row[:3])
                     for row in rows])
             ranked += int(sum(row[2] - row[1] for row in rows))
             if len(rows) < _BATCH_ROWS:

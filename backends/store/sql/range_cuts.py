@@ -47,14 +47,15 @@ def grids(tx: Tx, name: str, keys: Sequence[Key], *values: object) -> list[Call]
     if positions.count(positions[0]) == len(positions):
         return [(name, tx.array(batches), tx.array(positions[:1]), *values)]
     rows = Counter(batches)
-    of_pack: dict[int, list[int]] = {}
+    of_batch: dict[int, list[int]] = {}
     at_position: dict[int, list[int]] = {}
     for batch, position in keys:
         if rows[batch] > 1:
-            of_pack.setdefault(batch, []).append(position)
+            of_batch.setdefault(batch, []).append(position)
         else:
             at_position.setdefault(position, []).append(batch)
-    found = [*(([batch], some) for batch, some in of_pack.items()), *((some, [at]) for at, some in at_position.items())]
+    found = [*(([batch], some) for batch, some in of_batch.items()),
+             *((some, [at]) for at, some in at_position.items())]
     return [(name, tx.array(some), tx.array(at), *values) for some, at in found]
 
 
@@ -68,7 +69,7 @@ class Locked(NamedTuple):
     """A range locked by this transaction. `expires_ms` is set if it is waiting and has an expiry entry."""
 
     table: Table
-    pack: int
+    batch: int
     first: int
     till: int
     expires_ms: int | None = None
@@ -112,7 +113,7 @@ class Cuts:
             if expires_ms is not None:
                 expiring += [(batch, piece[1], expires_ms) for piece in left]
         for table in Table:
-            do_at(tx, f"cuts.leave_{table.value}", [(run.pack, run.till) for run in gone if run.table is table])
-        drop_expiries(tx, [(run.pack, run.till) for run in gone if run.expires_ms is not None])
+            do_at(tx, f"cuts.leave_{table.value}", [(run.batch, run.till) for run in gone if run.table is table])
+        drop_expiries(tx, [(run.batch, run.till) for run in gone if run.expires_ms is not None])
         put_expiries(tx, expiring)
         self._gone, self._pieces = [], {}

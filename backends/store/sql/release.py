@@ -34,7 +34,8 @@ def expire(tx: Tx, limit: int, *, only_ready: bool = False) -> int:
     refs = {entry_id: int(entry_id) for entry_id, *_ in entries
             if entry_id.isdecimal() and len(entry_id) <= _REF_DIGITS}
     rows, busy = if_free(tx.array(list(set(refs.values()))), Table.WAITS).attempt(tx, set()) if refs else ([], [])
-    due = {row.ref: row for row in rows if row.line is not None and row.till == row.at + 1 and row.expired(tx.now_ms)}
+    due = {row.ref: row
+           for row in rows if row.list_name is not None and row.till == row.at + 1 and row.expired(tx.now_ms)}
     left_out = {row.ref for row in busy}
     changes, expired = Changes(tx), 0
     for entry_id, version, *_ in sorted(entries, key=lambda entry: (entry[3], refs.get(entry[0], -1))):

@@ -21,7 +21,7 @@ from .entity_checks import EntityChecks
 from .limit_checks import LimitChecks
 from .outliers import Outage
 from .sleeper_checks import SleeperChecks
-from .snapshots import Seen, seen, touched
+from .snapshots import RowSnapshot, seen, touched
 from .workflow_checks import FlowChecks
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from callboard.core.records import Plan, SessionView, Term
 
     from .lease import Lease
-    from .world import Call, Process, World
+    from .world import Process, ServerCall, World
 
 SESSION_TTL_S = 3.0
 LEASE_TTL_S = 3.0
@@ -54,7 +54,7 @@ class Checks:
 
     def __init__(self, world: World, store: MemoryStore) -> None:
         self.world, self.store = world, store
-        self.rows: dict[str, Seen] = {}
+        self.rows: dict[str, RowSnapshot] = {}
         self._touched = touched(store)
         self._unfinished = 0
         self._done: bool | None = None  # the cached result of `all_done`
@@ -173,7 +173,7 @@ class Checks:
 
     # Observations of the store
 
-    def execute(self, caller: str, call: Call) -> Any:
+    def execute(self, caller: str, call: ServerCall) -> Any:
         """Run an operation, and check its changes."""
         if call.server.name != "store":
             return call.operation()
@@ -332,15 +332,15 @@ class Checks:
 # The changes that each operation may make
 
 
-def _kept(old: Seen, new: Seen) -> bool:
+def _kept(old: RowSnapshot, new: RowSnapshot) -> bool:
     return (old.attempts, old.losses, old.step, old.doubts) == (new.attempts, new.losses, new.step, new.doubts)
 
 
-def _written(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:
+def _written(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
     return old is None and new.state in {S.READY, S.DELAYED, S.WAITING} and (new.attempts, new.losses) == (0, 0)
 
 
-def _pushed(checks: Checks, old: Seen | None, new: Seen, _about: Any, newest: Token, job_id: str) -> bool:
+def _pushed(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _about: Any, newest: Token, job_id: str) -> bool:
     if new.state is not S.RUNNING:
         return _written(checks, old, new)
     # Direct dispatch. Its conditions are checked against the rows, not the indexes that the store itself uses.
@@ -364,12 +364,13 @@ def _pushed(checks: Checks, old: Seen | None, new: Seen, _about: Any, newest: To
     return not new.limited and not others and _kept(new, new._replace(attempts=0, losses=0, doubts=0))
 
 
-def _promoted(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:
+def _promoted(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
     change = {(S.DELAYED, S.READY), (S.WAITING, S.CANCELLED)}  # the latter: a workflow's deadline
     return old is not None and (old.state, new.state) in change and _kept(old, new)
 
 
-def _advanced(checks: Checks, old: Seen | None, new: Seen, about: Any, newest: Token, job_id: str) -> bool:
+def _advanced(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: Any, newest: Token,
+              job_id: str) -> bool:
     if old is None:
         return False
     if not is_member(job_id):
@@ -384,12 +385,12 @@ def _advanced(checks: Checks, old: Seen | None, new: Seen, about: Any, newest: T
     return rule(checks, old, new, about, newest, job_id)
 
 
-def _admitted(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:
+def _admitted(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
     change = {(S.WAITING, S.READY), (S.READY, S.WAITING), (S.DELAYED, S.WAITING)}
     return old is not None and old.limited and (old.state, new.state) in change and _kept(old, new)
 
 
-def _assigned(checks: Checks, old: Seen | None, new: Seen, _about: Any, newest: Token, _id: str) -> bool:
+def _assigned(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _about: Any, newest: Token, _id: str) -> bool:
     if old is None or new.token is None:
         return False
     checks.newest = max(checks.newest, new.token)
@@ -398,7 +399,7 @@ def _assigned(checks: Checks, old: Seen | None, new: Seen, _about: Any, newest: 
     return old.state is S.READY and new.state in HELD and fresh and _kept(old, new) and not new.started
 
 
-def _moved_and_assigned(checks: Checks, old: Seen | None, new: Seen, *more: Any) -> bool:
+def _moved_and_assigned(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *more: Any) -> bool:
     if old is None:
         return False
     if old.state is S.READY and new.state in HELD:
@@ -409,13 +410,13 @@ def _moved_and_assigned(checks: Checks, old: Seen | None, new: Seen, *more: Any)
             and (new == moved or _assigned(checks, moved, new, *more)))
 
 
-def _taken(_checks: Checks, old: Seen | None, new: Seen, about: Any, *_: Any) -> bool:
+def _taken(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: Any, *_: Any) -> bool:
     if old is None or old.token != new.token or not old.session == new.session == about:
         return False
     return (old.state, new.state) == (S.ASSIGNED, S.RUNNING) and _kept(old, new) and not new.started
 
 
-def _marked(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: Token, job_id: str) -> bool:
+def _marked(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: Any, _newest: Token, job_id: str) -> bool:
     if old is None or old.state is not S.RUNNING or new != old._replace(started=True):
         return False
     session, batch = about
@@ -423,13 +424,14 @@ def _marked(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: To
     return named and (old.token in checks.starts or old.marked_first)
 
 
-def _cut_off(checks: Checks, old: Seen, job_id: str) -> None:
+def _cut_off(checks: Checks, old: RowSnapshot, job_id: str) -> None:
     """Discount a run that a shutdown has interrupted, unless the job runs at most once."""
     if old.token in checks.starts and not old.once:
         checks.handles[job_id] -= 1
 
 
-def _finished(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: Token, job_id: str) -> bool:
+def _finished(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: Any, _newest: Token,
+              job_id: str) -> bool:
     kinds = [outcome.kind for outcome in about if old is not None and outcome.held[1:] == (job_id, old.token)]
     if old is None or not kinds:
         return False
@@ -458,7 +460,8 @@ def _finished(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: 
     return old.state is S.RUNNING and charged and ran and new.state in lands
 
 
-def _released(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: Token, job_id: str) -> bool:
+def _released(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: Any, _newest: Token,
+              job_id: str) -> bool:
     session = about[1] if isinstance(about, tuple) else about
     if old is None or old.session != session:
         return False
@@ -482,21 +485,22 @@ def _released(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: 
     return old.state is S.RUNNING and new.state is lands and charged
 
 
-def _cancelled(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:
+def _cancelled(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
     if old is None or old.state not in {S.WAITING, S.DELAYED, S.READY, S.ASSIGNED}:
         return False
     return new.state is S.CANCELLED and _kept(old, new)
 
 
-def _woken(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:
+def _woken(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
     return old is not None and (old.state, new.state) == (S.DELAYED, S.READY) and _kept(old, new)
 
 
-def _withdrawn(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:
+def _withdrawn(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
     return old is not None and (old.state, new.state) == (S.ASSIGNED, S.READY) and _kept(old, new)
 
 
-def _retried(checks: Checks, old: Seen | None, new: Seen, _about: Any, _newest: Token, job_id: str) -> bool:
+def _retried(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _about: Any, _newest: Token,
+             job_id: str) -> bool:
     reset = (new.attempts, new.losses, new.doubts) == (0, 0, 0)
     checks.handles[job_id] = 0
     waits = job_id in checks.flows.flows or (old is not None and old.limited)

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.durable import state
 from callboard.core.errors import QueueError
 from callboard.core.execution.runs import EndKind, RunEnd
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import ErrorRecord, NewJob
 
 from .entity_checks import ENTRY, KEYS, RUNS
 from .limited_jobs import BRIEF
-from .world import Call, Sleep
+from .world import ServerCall, Sleep
 
 if TYPE_CHECKING:
     import random
@@ -34,19 +34,19 @@ def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
         jobs: list[NewJob] = []
         for number in rng.sample(range(100), rng.choice((8, 16))):
             kind, delay_s = rng.choice(_KINDS), 0.0
-            about = KeySpec("a", may_wait=kind != "once", serial=KEYS[rng.random() < 0.15])
+            spec = KeySpec("a", may_wait=kind != "once", serial=KEYS[rng.random() < 0.15])
             if rng.random() < 0.15:
-                about = about._replace(queue=rng.choice("ab"), keys=rng.choice(((), ("one",), ("rate",))),
-                                       tenant=rng.choice((None, Tenant("big"))), priority=rng.choice((0, 5)))
+                spec = spec._replace(queue=rng.choice("ab"), keys=rng.choice(((), ("one",), ("rate",))),
+                                     tenant=rng.choice((None, Tenant("big"))), priority=rng.choice((0, 5)))
                 delay_s = rng.choice((0.0, 1.5))
-            jobs.append(NewJob(f"e{burst}-{number}", kind, about.queue, b"", about.priority, delay_s,
-                               at_most_once=kind == "once", gate=pack_about(about)))
+            jobs.append(NewJob(f"e{burst}-{number}", kind, spec.queue, b"", spec.priority, delay_s,
+                               at_most_once=kind == "once", gate=pack_key_spec(spec)))
         yield jobs
 
 
 def add_entry(node: NodeContext, job: TakenJob, store: JobStore) -> RunEnd:
     """Run a job that appends its id and token to the state."""
-    world, key = node.world, node.checks.limits.about[job.id].serial
+    world, key = node.world, node.checks.limits.specs[job.id].serial
     try:
         loaded = state.load(store, job.id, key)
         if loaded.result is None:
@@ -70,6 +70,6 @@ def _late(node: NodeContext, save: Callable[[], None]) -> Activity:
     """Save from a thread that has outlived its run's time limit."""
     yield Sleep(node.world.random.choice((0.1, 1.0)))
     try:
-        yield Call(node.store_server, "apply_changes", save)
+        yield ServerCall(node.store_server, "apply_changes", save)
     except QueueError as error:
         node.world.tell(node.name, "saves too late", error)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.store.memory import MemoryStore
 
-    from .snapshots import Seen
+    from .snapshots import RowSnapshot
 
 KEYS: Final = ("busy", "calm")
 ENTRY: Final = "entry"
@@ -36,7 +36,7 @@ class _Joined(NamedTuple):
 class EntityChecks:
     """The checker of one store's serial keys."""
 
-    def __init__(self, store: MemoryStore, rows: Mapping[str, Seen], need: Callable[..., None]) -> None:
+    def __init__(self, store: MemoryStore, rows: Mapping[str, RowSnapshot], need: Callable[..., None]) -> None:
         self._store, self._rows, self._need = store, rows, need
         self._numbers: dict[str, int] = {}  # the push order, by job id
         self._live: dict[str, _Joined] = {}
@@ -44,10 +44,10 @@ class EntityChecks:
         self._states: dict[str, list[Any]] = {}
         self._saved: dict[str, Token] = {}
 
-    def changed(self, job_id: str, old: Seen | None, new: Seen) -> None:
+    def changed(self, job_id: str, old: RowSnapshot | None, new: RowSnapshot) -> None:
         """Record that an operation has changed a job."""
         job = self._store._table.by_id[job_id].job
-        if (key := serial_key(job.gate)) is None:
+        if (key := serial_key(job.key_spec)) is None:
             return
         if new.state not in LIVE:
             self._live.pop(job_id, None)

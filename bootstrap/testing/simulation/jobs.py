@@ -12,7 +12,7 @@ from callboard.core.storage.ids import is_member
 
 from . import entities, limited_jobs, sleepers, workflows
 from .entity_checks import ENTRY
-from .world import Call, Sleep
+from .world import ServerCall, Sleep
 
 if TYPE_CHECKING:
     import random
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from .node_context import NodeContext
     from .world import Activity, Wait
 
-    Code = Generator[Sleep | Wait | Call, Any, RunEnd | None]
+    Code = Generator[Sleep | Wait | ServerCall, Any, RunEnd | None]
 
 POISON = "poison"
 """The name of jobs that kill their node."""
@@ -67,12 +67,12 @@ def left_behind(node: NodeContext, job: TakenJob) -> Activity:
         yield from _add_steps(node, job)
 
 
-def _add_steps(node: NodeContext, job: TakenJob) -> Generator[Call, Any, bool]:
+def _add_steps(node: NodeContext, job: TakenJob) -> Generator[ServerCall, Any, bool]:
     """Add steps to the job's workflow. Return True if the store confirmed that."""
     steps, jobs, data = workflows.addition(job.id, node.world.random)
     add = partial(node.store.add_steps, job.id, job.token, jobs, data)
     try:
-        added: bool = yield Call(node.store_server, "add_steps", add, (job, steps))
+        added: bool = yield ServerCall(node.store_server, "add_steps", add, (job, steps))
     except QueueError:
         return False
     return added
@@ -81,7 +81,7 @@ def _add_steps(node: NodeContext, job: TakenJob) -> Generator[Call, Any, bool]:
 def _throttle(node: NodeContext, job: TakenJob) -> Activity:
     """Throttle all jobs that share this job's limit keys."""
     try:
-        yield Call(node.store_server, "throttle", partial(node.store.throttle, job.id, 3.0))
+        yield ServerCall(node.store_server, "throttle", partial(node.store.throttle, job.id, 3.0))
     except QueueError as error:
         node.world.tell(node.name, "throttle failed", error)
 

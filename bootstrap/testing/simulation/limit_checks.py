@@ -7,7 +7,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict, deque
 from typing import TYPE_CHECKING
 
-from callboard.core.limits.key_spec import unpack_about
+from callboard.core.limits.key_spec import unpack_key_spec
 from callboard.core.limits.permits import USED
 from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.records import JobState
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from callboard.core.limits.key_spec import KeySpec
     from callboard.core.records import Token
 
-    from .snapshots import Seen
+    from .snapshots import RowSnapshot
 
 S = JobState
 HELD = frozenset({S.ASSIGNED, S.RUNNING})
@@ -34,47 +34,47 @@ TURNS = 25
 class LimitChecks:
     """The checker of one store's limit keys and tenants."""
 
-    def __init__(self, store: MemoryStore, rows: Mapping[str, Seen], need: Callable[..., None]) -> None:
+    def __init__(self, store: MemoryStore, rows: Mapping[str, RowSnapshot], need: Callable[..., None]) -> None:
         """Take the same arguments as `FlowChecks`."""
         self._store, self._rows, self._need = store, rows, need
         self.relieved = False
-        self.about: dict[str, KeySpec] = {}
+        self.specs: dict[str, KeySpec] = {}
         self._held: dict[str, set[str]] = defaultdict(set)
         self._runs: dict[str, Token | None] = {}  # that have started in a child, and not ended
         self._starts: deque[tuple[int, str]] = deque()  # times and jobs, in the rate's latest period
         self._turn: Counter[str] = Counter()  # by tenant: jobs admitted by this operation
         self._turns: dict[str, int] = {}  # by waiting tenant: other jobs admitted since its last one
 
-    def changed(self, job_id: str, old: Seen | None, new: Seen) -> None:
+    def changed(self, job_id: str, old: RowSnapshot | None, new: RowSnapshot) -> None:
         """Check a job that an operation has changed."""
         if not new.limited:
             return
         if old is None:
-            self.about[job_id] = unpack_about(self._store._table.by_id[job_id].job.gate or b"")
-        about = self.about[job_id]
-        for key in about.keys:
+            self.specs[job_id] = unpack_key_spec(self._store._table.by_id[job_id].job.key_spec or b"")
+        spec = self.specs[job_id]
+        for key in spec.keys:
             self._held[key].discard(job_id)
-            if new.state in HELD and not about.may_wait:  # `started` checks jobs that may be prefetched
+            if new.state in HELD and not spec.may_wait:  # `started` checks jobs that may be prefetched
                 self._held[key].add(job_id)
                 self._need(self._fit(self._held[key], key), "{} run at once under {}", self._held[key], key)
         if old is not None and old.state is S.WAITING and new.state in {S.READY, *HELD}:
-            self._admitted(about)
+            self._admitted(spec)
 
     def _fit(self, job_ids: Collection[str], key: str, rate: int | None = None) -> bool:
         """Return whether these jobs' costs are within a rate, or else the key's concurrency. One job always fits."""
         limit = rate or limited_jobs.MOST.get(key, 1_000)
-        return len(job_ids) <= 1 or sum(self.about[job_id].cost(key) for job_id in job_ids) <= limit
+        return len(job_ids) <= 1 or sum(self.specs[job_id].cost(key) for job_id in job_ids) <= limit
 
-    def _admitted(self, about: KeySpec) -> None:
-        if not about.keys and about.queue == "b" and about.tenant is not None:
-            self._turn[about.tenant.name] += 1
+    def _admitted(self, spec: KeySpec) -> None:
+        if not spec.keys and spec.queue == "b" and spec.tenant is not None:
+            self._turn[spec.tenant.name] += 1
 
     def after_operation(self) -> None:
         """Check start permits and tenant fairness after an operation."""
         self._check_permits()
         if not self._turn:
             return
-        waiting = {tenant.name for job_id, about in self.about.items() if not about.keys and (tenant := about.tenant)
+        waiting = {tenant.name for job_id, spec in self.specs.items() if not spec.keys and (tenant := spec.tenant)
                    and self._rows[job_id].state is S.WAITING}
         began, self._turn = self._turn, Counter()
         self._turns = {one: self._turns.get(one, 0) + began.total() for one in waiting - began.keys()}
@@ -82,14 +82,14 @@ class LimitChecks:
 
     def started(self, job_id: str) -> None:
         """Check the limits at a job's start. Every start counts towards a rate, despite faults and with no slack."""
-        if job_id not in self.about:
+        if job_id not in self.specs:
             return
         self._runs[job_id] = self._rows[job_id].token
-        for key in self.about[job_id].keys:
-            runs = [one for one, token in self._runs.items() if key in self.about[one].keys
+        for key in self.specs[job_id].keys:
+            runs = [one for one, token in self._runs.items() if key in self.specs[one].keys
                     and (self._rows[one].state, self._rows[one].token) == (S.RUNNING, token)]
             self._need(self._fit(runs, key), "{} have started under {}, and not ended", runs, key)
-        if "rate" not in self.about[job_id].keys:
+        if "rate" not in self.specs[job_id].keys:
             return
         limit, now_ms = limited_jobs.ORDERED["rate"], self._store.store_now_ms()
         self._starts.append((now_ms, job_id))
@@ -108,7 +108,7 @@ class LimitChecks:
         entries = self._store._table.entries.of_kind(HOLDS)
         permitted: dict[str, list[str]] = defaultdict(list)
         for job_id, entry in entries.items():
-            for key in () if entry.place & USED or self._rows[job_id].state in OVER else self.about[job_id].keys:
+            for key in () if entry.position & USED or self._rows[job_id].state in OVER else self.specs[job_id].keys:
                 permitted[key].append(job_id)
         over = {key: job_ids for key, job_ids in permitted.items() if not self._fit(job_ids, key)}
         self._need(not over, "too many have leave to start: {}", over)
@@ -117,14 +117,14 @@ class LimitChecks:
 
     def besieged(self) -> list[str]:
         """Return the unreleased `SIEGE` jobs, running or waiting. Only these may remain when all others have ended."""
-        return [] if self.relieved else [job_id for job_id, about in self.about.items() if "besieged" in about.keys]
+        return [] if self.relieved else [job_id for job_id, spec in self.specs.items() if "besieged" in spec.keys]
 
     def unsettled(self) -> Iterator[str]:
         """Yield descriptions of jobs that still wait, and of finished jobs that still hold keys."""
         besieged = self.besieged()
-        for job_id in self.about:
+        for job_id in self.specs:
             if self._rows[job_id].state is S.WAITING and not is_member(job_id) and job_id not in besieged:
-                yield f"{job_id} waits in {self._store._table.by_id[job_id].line!r}"
+                yield f"{job_id} waits in {self._store._table.by_id[job_id].list_name!r}"
         for job_id in self._store._table.entries.of_kind(HOLDS):
             if (state := self._rows[job_id].state) in OVER:
                 yield f"{job_id} is {state.name}, and holds its keys"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import KeyLimit, NewJob
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ _KINDS: Final = ("ok",) * 8 + ("flaky", "flaky", "long", "once", "bad", THROTTLE
 
 def random_key_spec(rng: random.Random, queue: str) -> bytes:
     """Return a random encoded key specification."""
-    return pack_about(KeySpec(queue, rng.choice(KEYS), None, rng.choice((0, 0, 5))))
+    return pack_key_spec(KeySpec(queue, rng.choice(KEYS), None, rng.choice((0, 0, 5))))
 
 
 def batches(rng: random.Random) -> Iterator[list[NewJob]]:
@@ -38,10 +38,10 @@ def batches(rng: random.Random) -> Iterator[list[NewJob]]:
         yield [_job(f"siege{number}", SIEGE, "a", KeySpec("a", ("besieged",), None, 5)) for number in range(4)]
     for number in range(rng.choice((0, 20, 40))):
         queue = rng.choice("aab")
-        about = KeySpec(queue, rng.choice(KEYS), rng.choice((None, None, Tenant("big"))), rng.choice((0, 0, 5)))
+        spec = KeySpec(queue, rng.choice(KEYS), rng.choice((None, None, Tenant("big"))), rng.choice((0, 0, 5)))
         if number % 4 == 3:  # some cost more than their key's limit
-            about = about._replace(costs=((about.keys[number // 4 % len(about.keys)], 4 if number % 5 == 0 else 2),))
-        yield [_job(f"k{number}", rng.choice(_KINDS), queue, about, rng.choice((0.0, 0.0, 0.0, 1.5)))]
+            spec = spec._replace(costs=((spec.keys[number // 4 % len(spec.keys)], 4 if number % 5 == 0 else 2),))
+        yield [_job(f"k{number}", rng.choice(_KINDS), queue, spec, rng.choice((0.0, 0.0, 0.0, 1.5)))]
     if rng.random() < 0.3:
         yield [_job(f"big{number}", "ok", "b", KeySpec("b", (), Tenant("big"))) for number in range(FLOOD)]
         for number in range(3):
@@ -59,12 +59,12 @@ def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
         for number in range(rng.choice((15, 30))):
             kind = rng.choice(_KINDS) if rng.random() < 0.2 else BRIEF
             keys = ("one", key) if rng.random() < 0.05 else (key,)
-            about = KeySpec(rng.choice(queues), keys, rng.choice((None,) * 7 + (Tenant("big"),)), 0, kind != "once")
+            spec = KeySpec(rng.choice(queues), keys, rng.choice((None,) * 7 + (Tenant("big"),)), 0, kind != "once")
             if number == 25:
-                about = about._replace(costs=((key, 2),))
-            jobs.append(_job(f"b{burst}-{number}", kind, about.queue, about))
+                spec = spec._replace(costs=((key, 2),))
+            jobs.append(_job(f"b{burst}-{number}", kind, spec.queue, spec))
         yield jobs
 
 
-def _job(job_id: str, kind: str, queue: str, about: KeySpec, delay_s: float = 0.0) -> NewJob:
-    return NewJob(job_id, kind, queue, b"", delay_s=delay_s, at_most_once=kind == "once", gate=pack_about(about))
+def _job(job_id: str, kind: str, queue: str, spec: KeySpec, delay_s: float = 0.0) -> NewJob:
+    return NewJob(job_id, kind, queue, b"", delay_s=delay_s, at_most_once=kind == "once", gate=pack_key_spec(spec))

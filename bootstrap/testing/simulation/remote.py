@@ -9,7 +9,7 @@ from callboard.core.records import Characteristics, outcomes_in
 from callboard.core.workflows.stored_plans import FlowStore
 
 from .checks import FENCED
-from .world import Call
+from .world import ServerCall
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -60,7 +60,7 @@ class RemoteStore:
             name, about = "round", (self._boot_id, args[1])
         elif name == "assign" and args[1].changes:
             name = "round"
-        call = Call(self._node.store_server, name, partial(operation, *sent, **more), about)
+        call = ServerCall(self._node.store_server, name, partial(operation, *sent, **more), about)
         return self._node.world.wait(self._process, call)
 
     def _about(self, name: str, args: list[Any]) -> Any:
@@ -128,5 +128,5 @@ class RemoteLease:
 
     def _ask(self, name: str, *args: Any) -> Any:
         lease = self._node.lease
-        call = Call(lease, name, partial(getattr(lease, name), *args), timeout_s=self._timeout_s)
+        call = ServerCall(lease, name, partial(getattr(lease, name), *args), timeout_s=self._timeout_s)
         return self._node.world.wait(self._process, call)

@@ -11,13 +11,13 @@ from callboard.core.context import JobContext
 from callboard.core.durable import events
 from callboard.core.errors import Asleep, NotFound, QueueError
 from callboard.core.execution.runs import EndKind, RunEnd
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import ErrorRecord, JobState, NewJob
 from callboard.fakes.current_queue import running_jobs_of
 from callboard.queue import Queue
 
 from .sleeper_checks import NAP_S
-from .world import Call, Signal, Sleep, Wait
+from .world import ServerCall, Signal, Sleep, Wait
 
 if TYPE_CHECKING:
     import random
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from .node_context import NodeContext
     from .sleeper_checks import SleeperChecks
-    from .snapshots import Seen
+    from .snapshots import RowSnapshot
     from .world import Process, Server, World
 
 SLEEPER: Final = "sleeper"
@@ -42,7 +42,7 @@ _NOBODY: Final = "nobody"
 def new_job(number: int, rng: random.Random) -> NewJob:
     """Create a job, sometimes with a limit key. It has ample attempts, since each store outage costs one."""
     queue = rng.choice("aab")
-    key_spec = pack_about(KeySpec(queue, ("each:a",))) if rng.random() < 0.3 else None
+    key_spec = pack_key_spec(KeySpec(queue, ("each:a",))) if rng.random() < 0.3 else None
     return NewJob(f"s{number}", SLEEPER, queue, b"", max_attempts=1_000, gate=key_spec)
 
 
@@ -65,7 +65,7 @@ class _Far:
             if not self._alive():
                 raise _Killed
             operation = partial(getattr(self._store, name), *args, **more)
-            return self._world.wait(self._process, Call(self._server, name, operation))
+            return self._world.wait(self._process, ServerCall(self._server, name, operation))
 
         return ask
 
@@ -120,7 +120,7 @@ def _end_of(node: NodeContext, job: TakenJob) -> RunEnd:
 class Senders:
     """Two senders for each event, with different values. They try to send while the job is running."""
 
-    def __init__(self, world: World, process: Process, server: Server, store: JobStore, rows: Mapping[str, Seen],
+    def __init__(self, world: World, process: Process, server: Server, store: JobStore, rows: Mapping[str, RowSnapshot],
                  checks: SleeperChecks) -> None:
         self._world, self._process, self._rows, self._checks = world, process, rows, checks
         self._store = cast("JobStore", _Far(world, process, server, store))

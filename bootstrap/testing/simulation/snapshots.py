@@ -19,7 +19,7 @@ _SEEN = operator.attrgetter(
 )
 
 
-class Seen(NamedTuple):
+class RowSnapshot(NamedTuple):
     """A snapshot of a row."""
 
     state: JobState
@@ -42,10 +42,10 @@ class Seen(NamedTuple):
         return self.careful or self.losses > 0
 
 
-def seen(row: JobRow) -> Seen:
+def seen(row: JobRow) -> RowSnapshot:
     """Take a snapshot of a row."""
     *kept, started_ms, once, limited = _SEEN(row)
-    return Seen._make([*kept, started_ms is not None, once, limited])
+    return RowSnapshot._make([*kept, started_ms is not None, once, limited])
 
 
 def touched(store: MemoryStore) -> dict[int, JobRow]:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from callboard.backends.store.memory import MemoryStore
     from callboard.core.workflows.plan import StepPlan
 
-    from .snapshots import Seen
+    from .snapshots import RowSnapshot
 
 S = JobState
 OVER = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED})
@@ -38,12 +38,12 @@ class Made(NamedTuple):
 class FlowChecks:
     """The checker of one store's workflows."""
 
-    def __init__(self, store: MemoryStore, rows: Mapping[str, Seen], need: Callable[..., None]) -> None:
+    def __init__(self, store: MemoryStore, rows: Mapping[str, RowSnapshot], need: Callable[..., None]) -> None:
         """Take the current `rows` of all jobs, and `need`, which asserts a condition with a message."""
         self._store, self._rows, self._need = store, rows, need
         self.offered: dict[str, dict[str, Made]] = {}
         self.flows: dict[str, dict[str, Made]] = {}
-        self._changed: list[tuple[str, Seen | None, Seen]] = []
+        self._changed: list[tuple[str, RowSnapshot | None, RowSnapshot]] = []
         self._begun: set[str] = set()
         self._off: dict[str, int] = {}  # cancelled workflows, with the number of their change feed entry
 
@@ -67,7 +67,7 @@ class FlowChecks:
                 step.after.update(new)
         mine.update(new)
 
-    def changed(self, job_id: str, old: Seen | None, new: Seen) -> None:
+    def changed(self, job_id: str, old: RowSnapshot | None, new: RowSnapshot) -> None:
         """Record that an operation has changed a job."""
         if is_member(job_id) or job_id in self.offered:
             self._changed.append((job_id, old, new))

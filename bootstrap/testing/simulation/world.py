@@ -1,7 +1,7 @@
 """A deterministic world with virtual time, where calls are lost, late or duplicated, and processes pause and die.
 
-An activity is a generator that yields what it waits for: `Sleep`, `Wait` (for a signal) or `Call`. The actors' code is
-not a generator: it is started with `World.begin`, and blocks in `World.wait`.
+An activity is a generator that yields what it waits for: `Sleep`, `Wait` (for a signal) or `ServerCall`. The actors'
+code is not a generator: it is started with `World.begin`, and blocks in `World.wait`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from .threads import Died, Threads
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-    Activity = Generator["Sleep | Wait | Call", Any, None]
+    Activity = Generator["Sleep | Wait | ServerCall", Any, None]
 
 
 WALL_AT_START_S = 1_750_000_000.0
@@ -38,7 +38,7 @@ class Wait(NamedTuple):
     seconds: float
 
 
-class Call(NamedTuple):
+class ServerCall(NamedTuple):
     """A request to a server, which ends in a reply or StoreUnavailable.
 
     Attributes:
@@ -132,7 +132,7 @@ class World:
         self.steps = 0
         self.story: list[tuple[float, str, str, Any]] = []
         self.ambush: dict[Process, tuple[str, Callable[[], None]]] = {}  # a fault to follow the named call
-        self.execute: Callable[[str, Call], Any] = lambda _caller, call: call.operation()
+        self.execute: Callable[[str, ServerCall], Any] = lambda _caller, call: call.operation()
         self._agenda: list[tuple[float, int, Callable[[], None]]] = []
         self._count = 0
         self.threads = Threads()
@@ -196,7 +196,7 @@ class World:
 
         self.timer(process, self.lag(), lambda: self.threads.begin(start))
 
-    def wait(self, process: Process, awaited: Sleep | Wait | Call) -> Any:
+    def wait(self, process: Process, awaited: Sleep | Wait | ServerCall) -> Any:
         """Block work started by `begin`, as `yield` blocks an activity. Return the reply, or raise it.
 
         Raises:
@@ -241,7 +241,7 @@ class World:
             return
         self._await(process, awaited, lambda result: self._go_on(process, activity, result))
 
-    def _await(self, process: Process, awaited: Sleep | Wait | Call, go_on: Callable[[Any], None]) -> None:
+    def _await(self, process: Process, awaited: Sleep | Wait | ServerCall, go_on: Callable[[Any], None]) -> None:
         def wake(result: Any = None) -> None:
             process.do(lambda: go_on(result))
 
@@ -250,7 +250,7 @@ class World:
                 self.after(seconds, wake)
             case Wait(signal, seconds):
                 self._wait(signal, seconds, wake)
-            case Call():
+            case ServerCall():
                 self._call(process.name, awaited, wake)
                 if process in self.ambush and self.ambush[process][0] == awaited.name:
                     self.ambush.pop(process)[1]()
@@ -280,7 +280,7 @@ class World:
             return self.random.uniform(0.02, 0.4)
         return self.random.uniform(0.0005, 0.005)
 
-    def _call(self, caller: str, call: Call, wake: Callable[[Any], None]) -> None:
+    def _call(self, caller: str, call: ServerCall, wake: Callable[[Any], None]) -> None:
         open_ = [True]
 
         def answer(result: Any) -> None:
@@ -297,7 +297,7 @@ class World:
         if self.chance(self.network.doubled):
             self.after(self._latency() + self.random.uniform(0.0, 6.0), lambda: self._arrive(caller, call, answer))
 
-    def _arrive(self, caller: str, call: Call, answer: Callable[[Any], None]) -> None:
+    def _arrive(self, caller: str, call: ServerCall, answer: Callable[[Any], None]) -> None:
         server = call.server
         if self.chance(self.network.lost) or caller in server.cut:
             return

@@ -24,12 +24,12 @@ HOUR_MS = 3_600_000
 
 def shift(cluster, kind: str, by_ms: int) -> None:
     """As if the clock was set the other way."""
-    write(cluster, *(Put(kind, entry.id, None, place=entry.place + by_ms) for entry in entries_of(cluster, kind)))
+    write(cluster, *(Put(kind, entry.id, None, position=entry.position + by_ms) for entry in entries_of(cluster, kind)))
 
 
 def rewrite(cluster, kind: str, change) -> None:
     """Give each note of a kind other data."""
-    write(cluster, *(Put(kind, entry.id, change(decode(entry.data)), place=entry.place)
+    write(cluster, *(Put(kind, entry.id, change(decode(entry.data)), position=entry.position)
                      for entry in entries_of(cluster, kind)))
 
 
@@ -75,7 +75,7 @@ def test_a_lease_that_cannot_be_ours_or_a_clock_that_was_set_holds_nobody_up(rig
 
 def test_unreadable_entries_are_reported(rig: ClusterRig, caplog):
     rig.a.register(info("good"), 30.0)
-    write(rig.a, *(Put(kind, "term", b"\xc1", place=30_000, from_now=True) for kind in LEASES))
+    write(rig.a, *(Put(kind, "term", b"\xc1", position=30_000, from_now=True) for kind in LEASES))
     assert rig.a.nodes() == (info("good"),)
     assert rig.a.campaign("A", 30.0)
     assert rig.a.acquire_lock("term", "h", 30.0)
@@ -89,7 +89,7 @@ def test_nodes_that_cannot_be_ours_are_left_out(rig: ClusterRig):
     for number, told in enumerate(hostile):
         described = encode([*told, *["n", "b", "h", 1, "v", "s", 1][len(told):]])
         data = encode([100.0, rig.a._machine, described])
-        write(rig.a, Put("member", str(number), data, place=100_000, from_now=True))
+        write(rig.a, Put("member", str(number), data, position=100_000, from_now=True))
     assert rig.a.nodes() == (info("good"),)
 
 
@@ -142,7 +142,8 @@ def test_the_broadcasts_numbers_are_missed(rig: ClusterRig):
 
 def test_a_broadcast_over_the_limit_is_left_out_and_the_next_arrives(rig: ClusterRig):
     inbox = Inbox(rig, rig.a)
-    write(rig.a, Put("message", "1", bytes(BROADCAST_MAX_BYTES + 1), place=1), Put("cluster", "sent", encode([1, []])))
+    write(rig.a, Put("message", "1", bytes(BROADCAST_MAX_BYTES + 1), position=1),
+          Put("cluster", "sent", encode([1, []])))
     sent = [bytes(BROADCAST_MAX_BYTES), b"\\'\"%s%(x)s;--" * 100]
     for message in sent:
         rig.a.broadcast(message)
@@ -270,7 +271,8 @@ def test_a_leaders_renewals_keep_it_a_member_on_a_server(rig: ClusterRig):
         [before] = entries_of(rig.a, "member")
         assert rig.a.renew(term, 30.0)
         [after] = entries_of(rig.a, "member")
-        assert (after.version != before.version, after.place >= before.place, after.data) == (True, True, before.data)
+        assert (after.version != before.version, after.position >= before.position, after.data) == (True, True,
+                                                                                                    before.data)
     rig.b.unregister(info().boot_id)
     assert rig.a.renew(term, 30.0)
     assert rig.a.nodes() == ()
@@ -281,7 +283,7 @@ def test_poll_sees_each_expiry_among_many_expired_members(rig: ClusterRig):
         rig.a.register(info(f"n{number}"), 600.0)
     seen = [rig.b.poll()[0]]
     for entry in entries_of(rig.a, "member"):
-        write(rig.a, Put("member", entry.id, None, place=entry.place - HOUR_MS))
+        write(rig.a, Put("member", entry.id, None, position=entry.position - HOUR_MS))
         seen.append(rig.b.poll()[0])
     assert len(set(seen)) == len(seen)
 
@@ -289,7 +291,7 @@ def test_poll_sees_each_expiry_among_many_expired_members(rig: ClusterRig):
 def test_renewal_removes_expired_members_and_joining_removes_future_ones(rig: ClusterRig):
     for name in ("stays", "over", "future"):
         rig.a.register(info(name), 600.0)
-    write(rig.a, Put("member", "boot-over", None, place=1), Put("member", "boot-future", None, place=1 << 50))
+    write(rig.a, Put("member", "boot-over", None, position=1), Put("member", "boot-future", None, position=1 << 50))
     rig.a.register(info("stays"), 600.0)
     assert "boot-over" not in {entry.id for entry in entries_of(rig.a, "member")}
     rig.a.register(info("joins"), 600.0)
@@ -352,7 +354,7 @@ def test_one_lock_more_than_the_limit_is_refused_and_expired_ones_make_room(rig:
         rig.a.acquire_lock("one more", "h", 30.0)
     assert rig.a.acquire_lock("k0", "h", 30.0).number == tokens[0].number
     assert rig.a.acquire_lock("k0", "other", 30.0) is None
-    write(rig.a, Put("lock", "k2", None, place=1))
+    write(rig.a, Put("lock", "k2", None, position=1))
     assert rig.a.acquire_lock("one more", "h", 30.0).number > tokens[2].number
     assert {entry.id for entry in entries_of(rig.a, "lock")} == {"k0", "k1", "one more"}
 

@@ -32,8 +32,8 @@ def numbers_of_a_key_grow(rig):
 
 
 MUTANTS = {
-    "terms never end": (leases.live, "entry.place <= now.ms or ", "", EXPIRY),
-    "locks never end": (leases.live, "entry.place <= now.ms or ", "",
+    "terms never end": (leases.live, "entry.position <= now.ms or ", "", EXPIRY),
+    "locks never end": (leases.live, "entry.position <= now.ms or ", "",
                         locks.test_a_lock_ends_with_its_ttl_and_not_before),
     "members never go": (leases.description, "live(entry, now)", "entry and lease_of(entry)",
                          members.test_silent_member_expires_and_the_watch_fires),
@@ -81,7 +81,7 @@ MUTANTS = {
                                       broadcast.test_broadcast_before_subscribing_is_not_delivered),
     "delivers twice": (KvCluster.messages_after, "number, limit)).entries[0]",
                        ("number // 2, limit)).entries[0]; "
-                        "entries = [one._replace(place=2 * one.place + k) for one in entries for k in (0, 1)]"),
+                        "entries = [one._replace(position=2 * one.position + k) for one in entries for k in (0, 1)]"),
                        broadcast.test_every_subscriber_gets_each_message_once_in_order_the_senders_own_too),
     "drops doubles": (KvCluster._broadcast, "    for _ in",
                       "    if message in dict(self.messages_after(0, 9)).values():\n        return\n    for _ in",

@@ -12,10 +12,10 @@ from storekit import WAIT_S
 
 import callboard
 from callboard.backends.durable import async_batches, run_state, stream_writer
-from callboard.backends.durable.step_memory import jobs_come_from
+from callboard.backends.durable.step_history import jobs_come_from
 from callboard.backends.executors.runs.job_runner import Runs
 from callboard.backends.system import boot_ns
-from callboard.core.execution.run_entries import read_memory
+from callboard.core.execution.run_entries import load_history
 from callboard.core.job import enter_job
 from callboard.core.records import Outcome, OutcomeKind
 from callboard.testing.engine import discard_event
@@ -28,7 +28,7 @@ LOOPS = []
 async def one():
     job, (loop,) = callboard.current_job(), LOOPS
     await job.astep("call", loop.call)
-    return "call" in read_memory(loop.store, job.job_id)
+    return "call" in load_history(loop.store, job.job_id)
 
 
 class Loop:
@@ -112,4 +112,4 @@ def test_job_cancelled_during_a_shared_write_keeps_its_step_and_harms_no_other(l
 
     loop.first_write = cancel
     assert loop.run() == [asyncio.CancelledError, True, True]
-    assert "call" in read_memory(loop.store, loop.jobs[0].id)
+    assert "call" in load_history(loop.store, loop.jobs[0].id)

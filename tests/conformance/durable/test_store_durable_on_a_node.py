@@ -8,7 +8,7 @@ import pytest
 from durable_rig import Days
 
 import callboard
-from callboard.backends.durable import child_waits, run_state, step_memory
+from callboard.backends.durable import child_waits, run_state, step_history
 from callboard.backends.executors.stop_signal import NodeStopSignal
 from callboard.core.durable import slot_wait
 from callboard.core.execution.result import RESULT_MAX_BYTES
@@ -58,7 +58,7 @@ def node(monkeypatch):
     DONE.clear()
     child_waits._slot_wait.cache_clear()
     monkeypatch.setattr(slot_wait, "WAIT_MAX_S", 60.0)
-    monkeypatch.setattr(step_memory, "CLOCK_MAX_AGE_NS", 10**12)
+    monkeypatch.setattr(step_history, "CLOCK_MAX_AGE_NS", 10**12)
     put_up(made := Node())
     yield made
     take_down()
@@ -147,7 +147,7 @@ def reads(days, monkeypatch):
     found, read_entries = [], days.rig.store.read_entries
 
     def recording(asks, *args, **options):
-        found.extend(ask.line for ask in asks if ask.kind == STEP)
+        found.extend(ask.list_name for ask in asks if ask.kind == STEP)
         return read_entries(asks, *args, **options)
 
     monkeypatch.setattr(days.rig.store, "read_entries", recording)
@@ -160,7 +160,7 @@ def test_a_first_run_reads_no_steps_while_the_stores_time_is_known(days, reads, 
     ids = [days.queue.push(steps.bind(name), id="reusable" if name == "c" else generated + name) for name in "abcd"]
     for _ in "abc":
         run_next(days)
-    monkeypatch.setattr(step_memory, "CLOCK_MAX_AGE_NS", 0)
+    monkeypatch.setattr(step_history, "CLOCK_MAX_AGE_NS", 0)
     run_next(days)
     assert (reads, DONE) == ([ids[0], *ids[2:]], list("abcd"))
 

@@ -10,10 +10,10 @@ from durable_rig import Days
 
 import callboard
 from callboard import current_job
-from callboard.backends.durable.step_memory import StepMemory, jobs_come_from
+from callboard.backends.durable.step_history import StepHistory, jobs_come_from
 from callboard.backends.store.sql.kv import KvPart
 from callboard.core.codec import decode
-from callboard.core.execution.run_entries import read_memory
+from callboard.core.execution.run_entries import load_history
 from callboard.core.kv.kinds import STEP, WAKES
 from callboard.core.kv.values import InList
 from callboard.core.records import JobState, Outcome, OutcomeKind
@@ -69,7 +69,7 @@ def test_a_later_step_is_fenced_and_expects_its_page(days, monkeypatch, jobs):
     days.queue.push_many([export.bind()] * jobs)
     days.rig.assign(days.session)
     job = days.rig.take(days.session)[-1]
-    own, late = StepMemory(job.id, job.token), StepMemory(job.id, job.token)
+    own, late = StepHistory(job.id, job.token), StepHistory(job.id, job.token)
     with jobs_come_from(days.rig.store):
         with monkeypatch.context() as patch:
             if days.rig.place.name == "postgresql" and jobs == 1:
@@ -84,11 +84,11 @@ def test_a_later_step_is_fenced_and_expects_its_page(days, monkeypatch, jobs):
         epoch, seq = job.token
         for token in ((epoch + 1, seq), (epoch, seq - 1), (epoch, seq + 4096)):
             with pytest.raises(callboard.StaleToken):
-                write(StepMemory(job.id, callboard.Token(*token)), "of another run")
+                write(StepHistory(job.id, callboard.Token(*token)), "of another run")
         days.finish(Outcome(job.held, OutcomeKind.SNOOZED))
         with pytest.raises(callboard.StaleToken):
             write(late, "after the run")
-    assert list(read_memory(days.rig.store, job.id)) == ["first", "second", "third"]
+    assert list(load_history(days.rig.store, job.id)) == ["first", "second", "third"]
 
 
 def test_the_sender_wakes_a_job_that_sleeps_for_its_event(days):
@@ -138,13 +138,13 @@ def test_a_first_step_is_deleted_with_its_job(days):
     jobs = rig.run(days.session, len(ids))
     with jobs_come_from(rig.store):
         for job in jobs:
-            memory = StepMemory(job.id, job.token)
+            memory = StepHistory(job.id, job.token)
             memory.read()
             memory.add("first", b"\x01")
             memory.write()
     rig.store.finish(days.session, [Outcome(job.held, OutcomeKind.COMPLETED) for job in jobs])
     for job_id in ids:
-        assert (rig.record(job_id).attempts, list(read_memory(rig.store, job_id))) == (1, ["first"])
+        assert (rig.record(job_id).attempts, list(load_history(rig.store, job_id))) == (1, ["first"])
     rig.clock.advance(1)
     rig.store.prune_finished()
     assert rig.store.read_entries([], lengths_of=STEP).lengths == {}

@@ -129,8 +129,8 @@ def test_post_while_the_reader_ends_gets_a_reader(engine, rig, monkeypatch, over
         before_write(monkeypatch, rig.store, lambda: (engine.finish(outcome), engine.lead()))
         assert engine.queue.post(batch.bind("a", 1), 2) != reader
     else:
-        box = inbox.box_in(reader)
-        stored = [entry for entry in entries(rig.store)[INBOX] if entry.line == box]
+        box = inbox.inbox_id_in(reader)
+        stored = [entry for entry in entries(rig.store)[INBOX] if entry.list_name == box]
         change, _ = inbox.Inbox(box, stored).post(f"{box} 1 x", posts.encode_result(2), 0)
         engine.finish(outcome)
         before_write(monkeypatch, rig.store, lambda: rig.store.apply_changes([change]))
@@ -163,7 +163,7 @@ def test_purge_of_a_tenant_deletes_only_its_inbox(engine, rig):
     engine.work()
     execute(rig.store, PurgeTenant("q", "a"))
     engine.work(60)
-    assert {entry.line for entry in entries(rig.store)[MAIL]} == {inbox.box_in(readers[1])}
+    assert {entry.list_name for entry in entries(rig.store)[MAIL]} == {inbox.inbox_id_in(readers[1])}
 
 
 @pytest.mark.parametrize("customer", [{"tenant": "acme"}, {"tag": "customer:acme"}, {"serial": "rows:acme"}])
@@ -172,13 +172,13 @@ def test_erasure_leaves_no_message_and_starts_no_reader(engine, rig, customer):
     engine.work()
     Erasure(rig.store, Customer(**customer)).run(engine.work, 10)
     engine.work(60)
-    assert [row for row in raw_rows(rig) if "acme" in row or inbox.box_in(readers[0])[1:] in row] == []
+    assert [row for row in raw_rows(rig) if "acme" in row or inbox.inbox_id_in(readers[0])[1:] in row] == []
     assert engine.queue.inbox(readers[1]).messages == ["bolt"]
 
 
 def test_sweep_starts_a_reader_that_an_older_leader_did_not(engine, rig, monkeypatch):
     sweep = InboxSweep(SimpleNamespace(store=rig.store, clock=rig.clock))
-    monkeypatch.setattr(workflows, "boxes_to_check", lambda _: [])
+    monkeypatch.setattr(workflows, "inboxes_to_check", lambda _: [])
     for value in range(2):
         engine.queue.post(batch.bind("a", 1), value)
     assert engine.work(60) == 1

@@ -87,7 +87,7 @@ def before_write(monkeypatch, store, action):
 
 
 @pytest.mark.parametrize("delete", [lambda store: execute(store, PurgeTenant("q", "acme")),
-                                    lambda store: inbox.clear(store, inbox.box_of_key("rows:acme"))],
+                                    lambda store: inbox.clear(store, inbox.inbox_id_of_key("rows:acme"))],
                          ids=["purge", "clear"])
 def test_other_tenants_reader_gets_its_message(engine, delete):
     readers = [engine.queue.post(read.bind(name), 1) for name in ("acme", "bolt")]

@@ -62,12 +62,13 @@ def test_entry_round_trips_and_kinds_are_separate(rig):
 def test_the_longest_names_and_large_data_fit(rig):
     put = Put("k" * 32, "😀" * ID_MAX, bytes(range(256)) * 4_200, "😀" * LIST_NAME_MAX, 1 << 51)
     version = write(rig, put).version
-    assert read(rig, InList(put.kind, put.line)) == (KvEntry(put.id, version, put.line, put.place, put.data),)
+    assert read(rig,
+                InList(put.kind, put.list_name)) == (KvEntry(put.id, version, put.list_name, put.position, put.data),)
 
 
 @pytest.mark.parametrize("change", [
     Change([Put("", "x", b"")]), Change([Put("a:b", "x", b"")]), Change([Put("a", "x" * (ID_MAX + 1), b"")]),
-    Change([Put("a", "x", b"", "x" * (LIST_NAME_MAX + 1))]), Change([Put("a", "x", b"", place=1 << 53)]),
+    Change([Put("a", "x", b"", "x" * (LIST_NAME_MAX + 1))]), Change([Put("a", "x", b"", position=1 << 53)]),
     Change([Put("a", "x", AckChanges(1))]), Change(moves=[Move("x", Event.COMPLETE)]),
     Change(moves=[Move("x", Event.CANCEL)], jobs=[job("y")]),
 ])
@@ -104,8 +105,8 @@ def test_later_write_of_an_entry_wins(rig):
 
 
 def test_places_count_from_the_stores_time_and_come_due(rig):
-    applied = write(rig, Put("a", "lease", b"", place=5_000, from_now=True))
-    assert read(rig, ByIds("a", ["lease"]))[0].place == applied.now_ms + 5_000
+    applied = write(rig, Put("a", "lease", b"", position=5_000, from_now=True))
+    assert read(rig, ByIds("a", ["lease"]))[0].position == applied.now_ms + 5_000
     holds = [Expect("a", "lease", applied.version, unexpired=True)]
     rig.clock.advance(4.999)
     assert (names(rig, InList("a", last=None)), write(rig, expects=holds).done) == ([], (True,))

@@ -7,7 +7,7 @@ from durable_rig import Days
 
 import callboard
 from callboard.actors.leader import wakeups, workflows
-from callboard.core.durable.events import Call, put_call
+from callboard.core.durable.events import WakeRequest, put_call
 from callboard.core.kv.kinds import AWAITS, WAKES
 from callboard.core.kv.values import ByIds, Change, InList, Put
 from callboard.core.records import Assignment, Plan
@@ -62,14 +62,14 @@ def one_round(days, before_write=list):
 
 
 def request_wake_up(days, job_id):
-    days.rig.store.apply_changes([Change([put_call(Call(job_id, "go"))])])
+    days.rig.store.apply_changes([Change([put_call(WakeRequest(job_id, "go"))])])
 
 
 def rewrite(days, kind, entry_id):
     """Give an entry a new version."""
     ((entry,),) = days.rig.store.read_entries([ByIds(kind, [entry_id])]).entries
-    put = Put(kind, entry.id, None, entry.line, entry.place)
-    assert days.rig.store.apply_changes([Change([put], owner=entry.line)]).done[0]
+    put = Put(kind, entry.id, None, entry.list_name, entry.position)
+    assert days.rig.store.apply_changes([Change([put], owner=entry.list_name)]).done[0]
 
 
 def wake_up_calls(days):

@@ -68,7 +68,7 @@ def check_unroutable_list_per_queue_and_name(rig: Rig) -> None:
     rig.push("c", queue="r", name="one")
     old = rig.node("old", "q", "r")
     rig.mark_unroutable(old, *rig.get(old, 3), *rig.get(old, 1, "r"))
-    found = {(group.queue, group.name, group.line, group.jobs) for group in rig.store.unroutable_jobs().groups}
+    found = {(group.queue, group.name, group.list_name, group.jobs) for group in rig.store.unroutable_jobs().groups}
     assert found == {("q", "one", unroutable_list("q", "one"), 2), ("q", "two", unroutable_list("q", "two"), 1),
                      ("r", "one", unroutable_list("r", "one"), 1)}
     assert rig.reroute(old, 5, "q", "none").assigned == {}
@@ -141,7 +141,7 @@ def test_unroutable_job_becomes_ready_in_its_turn(rig: Rig):
     rig.reroute(doomed)
     assert rig.end(doomed) == Released(1, 0)
     assert rig.state("a") is JobState.READY
-    assert rig.record("a").line == "q"
+    assert rig.record("a").list_name == "q"
     rig.clock.advance(1.0)
     rig.push("c")
     assert ids(rig.get(old, 3)) == ["b", "a", "c"], "its turn is by when a node was found that knows it"
@@ -245,9 +245,9 @@ def test_sample_job_shows_what_the_arguments_need(rig: Rig):
     rig.store.finish(old, [Outcome(held(first), OutcomeKind.NOT_KNOWN, shelf=needs["language"]),
                            Outcome(held(second), OutcomeKind.NOT_KNOWN, shelf=needs["other"])])
     found = with_needs(rig.store, rig.store.unroutable_jobs(), rig.store.sessions())
-    assert {group.line: group.need for group in found.groups} == {
+    assert {group.list_name: group.need for group in found.groups} == {
         UNROUTABLE_LIST: "", needs["language"]: "language", needs["other"]: ""}
-    assert [group.line for group in unknown(found, rig.store.sessions())] == sorted(needs.values())
+    assert [group.list_name for group in unknown(found, rig.store.sessions())] == sorted(needs.values())
     new = rig.node("new", known=(NAME, mark_of(NAME, "language")))
     order = Plan(reroutes=(RerouteAssignment(new, "q", "q", needs["language"], 5),))
     assert takes(rig.store.unroutable_jobs(), new, UnroutableGroup("q", NAME, needs["language"], 1))

@@ -8,7 +8,7 @@ from storekit import BOOM, Rig, held, job
 
 from callboard.actors.leader import workflows
 from callboard.core.errors import StaleEpoch
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.limits.wait_lists import KEY, RESTS, SHARE, TENANT, unpack_joined
 from callboard.core.records import (
     ADMITTED,
@@ -188,7 +188,8 @@ def test_key_throttle_holds_after_its_job_returns_the_key(rig: Rig, leader: Lead
 def step_of(rig: Rig, job_id: str, *step) -> AdmissionStep:
     """A step that is decided by where the job is now."""
     found = rig.record(job_id)
-    return AdmissionStep(LimitedRow(job_id, line_of(rig, job_id) or found.line, found.place, limited("x")[0].gate),
+    return AdmissionStep(LimitedRow(job_id, line_of(rig, job_id) or found.list_name, found.position,
+                                    limited("x")[0].key_spec),
                          *step)
 
 
@@ -289,8 +290,8 @@ def test_limited_job_expires_while_waiting_for_a_retry(rig: Rig, leader: Leader)
 
 
 def test_a_paused_queue_holds_no_key_that_others_wait_for(rig: Rig, leader: Leader):
-    about = pack_about(KeySpec("paused", ("k",), None, 0))
-    rig.store.push([job(one, "paused", gate=about) for one in ("p1", "p2", "p3")])
+    spec = pack_key_spec(KeySpec("paused", ("k",), None, 0))
+    rig.store.push([job(one, "paused", gate=spec) for one in ("p1", "p2", "p3")])
     leader.settle()
     rig.store.push(limited("a", "b"))
     rig.store.set_paused("paused", paused=True)

@@ -10,13 +10,13 @@ from storekit import BOOM, Rig, job
 
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import JobState, Outcome, OutcomeKind
 
 USUAL = 8
 LINE = f"{KEY}k"
-KEY_SPEC = pack_about(KeySpec("q", ("k",)))
+KEY_SPEC = pack_key_spec(KeySpec("q", ("k",)))
 
 
 def seen(rig: Rig, side: str, names) -> tuple[object, ...]:
@@ -43,19 +43,19 @@ def test_many_jobs_are_released_as_single_ones_are(rig: Rig):
     kinds = {**{f"k{n}": {**keyed, "priority": n % 3} for n in range(USUAL)},
              **{f"f~s{n}": {"waits": True} for n in range(USUAL)},
              "f~keyed": {**keyed, "waits": True}, "f~later": {"waits": True}, "expires": {**keyed, "expires_s": 9.0},
-             "elsewhere": {"gate": pack_about(KeySpec("q", ("other",)))}, "ready": {}, "back": keyed, "early": keyed,
+             "elsewhere": {"gate": pack_key_spec(KeySpec("q", ("other",)))}, "ready": {}, "back": keyed, "early": keyed,
              "f~expires": {"waits": True, "expires_s": 9.0}}
     push(rig, kinds)
     rig.clock.advance(5)
     pushed_ms = rig.record("bulk-early").pushed_ms
     for side in ("bulk-", "lone-"):  # a job with a history
         rig.store.apply_changes([Change(moves=[Move(f"{side}back", Event.ADMIT, leaves=LINE)])])
-        rig.store.apply_changes([Change(moves=[Move(f"{side}back", Event.REQUEUE, line=LINE, place=1)])])
+        rig.store.apply_changes([Change(moves=[Move(f"{side}back", Event.REQUEUE, list_name=LINE, position=1)])])
 
     def move(job_id):
         if "~" in job_id:
             return Move(job_id, Event.BEGIN, 2.0 if "later" in job_id else 0.0, needed=True)
-        return Move(job_id, Event.ADMIT, needed=True, leaves=LINE, place=pushed_ms - 7 if "early" in job_id else 0)
+        return Move(job_id, Event.ADMIT, needed=True, leaves=LINE, position=pushed_ms - 7 if "early" in job_id else 0)
 
     def release(ids):
         # With an owner, Redis loads the job whole.
@@ -85,7 +85,7 @@ def test_many_jobs_complete_as_single_ones_do(rig: Rig, odd):
     rig.store.apply_changes([Change(moves=[Move(job_id, Event.BEGIN) for job_id in ids if "f~keyed" in job_id])])
     rig.clock.advance(1)
     rig.store.apply_changes(
-        [Change(moves=[Move(job_id, Event.ADMIT, leaves=rig.record(job_id).line or "") for job_id in ids])])
+        [Change(moves=[Move(job_id, Event.ADMIT, leaves=rig.record(job_id).list_name or "") for job_id in ids])])
     running = {one.id: one for one in rig.run(session, len(ids))}
     for side in ("bulk-", "lone-"):
         assert rig.store.remember(f"{side}steps", running[f"{side}steps"].token, b"\x80")

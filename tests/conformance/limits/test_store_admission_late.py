@@ -11,7 +11,7 @@ from storekit import BOOM, Rig, job
 
 from callboard.actors.leader import workflows
 from callboard.core.errors import StoreUnavailable
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 
 if TYPE_CHECKING:
@@ -59,7 +59,7 @@ def check_unanswered_operation_is_resent_before_further_admissions(rig: Rig) -> 
     away.loses = True
     with pytest.raises(StoreUnavailable):
         leader.settle()
-    urgent = pack_about(KeySpec("q", ("k",), None, 5))
+    urgent = pack_key_spec(KeySpec("q", ("k",), None, 5))
     rig.store.push([job("urgent", gate=urgent)])
     leader.settle()
     away.lost[0]()

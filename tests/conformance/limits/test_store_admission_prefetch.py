@@ -13,7 +13,7 @@ from storekit import BOOM, Rig, ids, job
 
 from callboard.core.codec import encode
 from callboard.core.limits.handover import Handover
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.limits.permits import AGAIN_S, PREFETCHED, USED
 from callboard.core.limits.start_permits import hand_over, take_permits
 from callboard.core.limits.wait_lists import KEY
@@ -26,16 +26,16 @@ NAMES = "abcdefghij"
 
 
 def patient(*job_ids: str, keys: tuple[str, ...] = ("k",), tenant: str | None = None, **options: Any) -> list[NewJob]:
-    about = pack_about(KeySpec("q", keys, tenant and Tenant(tenant), 0, may_wait=True))
-    return [job(job_id, gate=about, **options) for job_id in job_ids]
+    spec = pack_key_spec(KeySpec("q", keys, tenant and Tenant(tenant), 0, may_wait=True))
+    return [job(job_id, gate=spec, **options) for job_id in job_ids]
 
 
 def prefetched(rig: Rig, among: str = NAMES) -> str:
-    return "".join(sorted(row.id for row in rig.store.holders(list(among)) if row.place == PREFETCHED))
+    return "".join(sorted(row.id for row in rig.store.holders(list(among)) if row.position == PREFETCHED))
 
 
 def with_leave(rig: Rig) -> str:
-    return "".join(sorted(row.id for row in rig.store.holders(list(NAMES)) if not row.place & USED))
+    return "".join(sorted(row.id for row in rig.store.holders(list(NAMES)) if not row.position & USED))
 
 
 class Busy:
@@ -201,8 +201,8 @@ def test_ineligible_key_gets_no_prefetched_jobs(rig: Rig, where: str):
 
 
 @pytest.mark.parametrize("other", [
-    job("x", gate=pack_about(KeySpec("q", ("k",)))),
-    job("x", gate=pack_about(KeySpec("q", ("k",), Tenant("small")))),
+    job("x", gate=pack_key_spec(KeySpec("q", ("k",)))),
+    job("x", gate=pack_key_spec(KeySpec("q", ("k",), Tenant("small")))),
     *patient("x", keys=("a key", "k")),
 ], ids=["in their line", "of a tenant", "with two keys"])
 def test_job_that_cannot_be_prefetched_is_not_starved(rig: Rig, other: NewJob):

@@ -141,7 +141,7 @@ def test_one_tenants_jobs_are_purged_wherever_they_wait(rig: Rig):
     rig.run_one(session)
     rig.assign(session)
     rig.store.push([*limited("new", tenant="acme"), *limited("other", tenant="acme2"), *limited("nobody's"),
-                    job("plain"), job("elsewhere", "r", gate=limited("x", tenant="acme")[0].gate)])
+                    job("plain"), job("elsewhere", "r", gate=limited("x", tenant="acme")[0].key_spec)])
     reported = []
     assert rig.store.purge("q", reported.append, tenant="acme") == sum(reported) == 6
     assert rig.state("runs") is S.RUNNING

@@ -12,7 +12,7 @@ from callboard.core.codec import decode
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.limits import stored_admission as kv
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.limits.stored_stops import order_stop, stopped
@@ -39,7 +39,7 @@ def as_the_version_before(patch: pytest.MonkeyPatch) -> None:
 
 def test_nothing_of_a_stopped_key_starts_until_its_time_whoever_leads(rig: Rig):
     rig.store.set_key("k", KeyLimit(3))
-    elsewhere = job("e", queue="other", gate=pack_about(KeySpec("other", ("k",))))
+    elsewhere = job("e", queue="other", gate=pack_key_spec(KeySpec("other", ("k",))))
     rig.store.push([*limited(*"abcd"), elsewhere, *limited("free", keys=("another",), priority=-1)])
     leader = Leader(rig)
     leader.settle()

@@ -8,7 +8,7 @@ from admissionkit import Leader, limited, stop
 from storekit import Rig, job
 
 from callboard.actors.leader import waiter_counts
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring import waits as keywaits
 from callboard.core.monitoring.rollups import HOUR
@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 
 
 def calling(queue: str, key: str, jobs: int, **options: object) -> list:
-    about = pack_about(KeySpec(queue, (key,)))
-    return [job(f"{queue}-{key}-{len(options)}-{n}", queue=queue, gate=about, **options) for n in range(jobs)]
+    spec = pack_key_spec(KeySpec(queue, (key,)))
+    return [job(f"{queue}-{key}-{len(options)}-{n}", queue=queue, gate=spec, **options) for n in range(jobs)]
 
 
 def held(rig: Rig) -> list[tuple[str, HoldReason, int]]:

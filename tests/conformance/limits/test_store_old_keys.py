@@ -129,7 +129,7 @@ def test_turn_is_kept_and_passed_on_for_a_key_that_is_not_in_memory(rig: Rig, cl
     cluster.end(cluster.take(), OutcomeKind.RETRY, delay_s=30.0, error=BOOM)
     cluster.leader.settle()
     if version == "1.0":
-        rig.store.apply_changes([Change([Put(TURN, key, None, hashed_list_of(key), entry.place)
+        rig.store.apply_changes([Change([Put(TURN, key, None, hashed_list_of(key), entry.position)
                                          for key, entry in stored(rig, TURN).items()])])
     assert job_with_turn(rig.store, "a") == "a"
     cluster.elect()
@@ -185,17 +185,17 @@ def test_stop_reads_pages_and_finds_a_job_whose_flags_change_meanwhile(rig: Rig,
     def scan_with_handover(*arguments):
         for page in scan(*arguments):
             yield page
-            if rig.store.holders(["e"])[0].place == PREFETCHED:
+            if rig.store.holders(["e"])[0].position == PREFETCHED:
                 rig.store.apply_changes([Change([stored_admission.put_flags("e", FREE)])])
 
     rig.store.apply_changes(
-        [Change([stored_admission.put_holds(one.id, one.gate, PREFETCHED) for one in limited(*"abcde")])])
+        [Change([stored_admission.put_holds(one.id, one.key_spec, PREFETCHED) for one in limited(*"abcde")])])
     monkeypatch.setattr(stored_stops, "IDS_MAX", 2)
     monkeypatch.setattr(stored_stops, "scan", scan_with_handover)
     sizes = record_reads(rig, monkeypatch, stored_admission.HOLDS)
     stop(rig)
     assert max(sizes) == 2
-    assert all(row.place & USED and row.place != PREFETCHED for row in rig.store.holders(list("abcde")))
+    assert all(row.position & USED and row.position != PREFETCHED for row in rig.store.holders(list("abcde")))
 
 
 def size_of(value: object, seen: set[int]) -> int:

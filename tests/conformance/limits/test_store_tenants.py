@@ -21,7 +21,7 @@ def test_a_record_has_the_tenant_and_keys_also_after_the_end(rig: Rig):
     rig.push("plain", queue="other")
     Leader(rig).settle()
     rig.succeed(session := rig.node(), rig.run_one(session))
-    assert [tenant_and_keys(rig.record(one).gate) for one in ("a", "plain")] == [("acme", ("k", "l")), (None, ())]
+    assert [tenant_and_keys(rig.record(one).key_spec) for one in ("a", "plain")] == [("acme", ("k", "l")), (None, ())]
 
 
 def test_a_reader_and_the_leader_count_the_same(rig: Rig, monkeypatch):

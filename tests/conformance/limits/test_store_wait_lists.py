@@ -11,22 +11,23 @@ from callboard.core.kv.kinds import OF_A_JOB
 from callboard.core.kv.values import Change, InList, Move
 from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.lifecycle import Event
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.limits.wait_lists import KEY, TENANT
 from callboard.core.records import JobState, ListHead, OutcomeKind, Progress
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.wait_lists import ADMIT_LATER, ALONE, FLOW, FOR_ADMISSION, LATER, STEP, state_in
 
-KEYED = pack_about(KeySpec("q", ("k",), None, 0))
+KEYED = pack_key_spec(KeySpec("q", ("k",), None, 0))
 
 
 def where(rig: Rig, job_id: str) -> tuple[str, int]:
     """Its line, and when it is due."""
     found = rig.record(job_id)
-    assert not found.line or found.state is state_in(found.line)
-    assert not found.line or job_id in [one.id
-                                        for one in rig.store.read_wait_lists([ListHead(found.line, 100)]).heads[0]]
-    return found.line, found.due_ms
+    assert not found.list_name or found.state is state_in(found.list_name)
+    assert not found.list_name or job_id in [one.id
+                                             for one in rig.store.read_wait_lists([ListHead(found.list_name,
+                                                                                            100)]).heads[0]]
+    return found.list_name, found.due_ms
 
 
 def test_a_new_job_stands_in_the_line_of_what_it_waits_for(rig: Rig):
@@ -36,7 +37,7 @@ def test_a_new_job_stands_in_the_line_of_what_it_waits_for(rig: Rig):
     assert {one: where(rig, one) for one in ("ready", "later", "f", "f~a", "f~b", "keyed", "both")} == {
         "ready": ("q", now_ms), "later": (LATER, now_ms + 5_000), "f": (f"{FLOW}q", 0), "f~a": (f"{STEP}q", 0),
         "f~b": (f"{STEP}q", 0), "keyed": (f"{KEY}k", 0), "both": (ADMIT_LATER, 0)}
-    assert rig.record("both").place == now_ms + 5_000
+    assert rig.record("both").position == now_ms + 5_000
     assert {rig.record(one).name for one in ("f~a", "keyed")} == {rig.record("keyed").stored_name} == {"app.work"}
 
 
@@ -64,13 +65,14 @@ def test_step_with_keys_requests_admission_once_despite_repeated_starts(rig: Rig
     rig.store.push([job("f~a", gate=KEYED)])
     begin = [Change(moves=[Move("f~a", Event.BEGIN, 5.0, needed=True)])]
     assert rig.store.apply_changes(begin, rig.epoch).done == (True,)
-    assert (rig.record("f~a").line, rig.record("f~a").place) == (ADMIT_LATER, rig.store.store_now_ms() + 5_000)
+    assert (rig.record("f~a").list_name, rig.record("f~a").position) == (ADMIT_LATER, rig.store.store_now_ms() + 5_000)
     assert rig.store.apply_changes(begin, rig.epoch).done == (False,)
 
 
 def test_lines_whose_names_differ_in_a_space_or_a_case_are_not_one(rig: Rig):
     names = ["acme", "Acme", "acme x", "äcme", "a" * 100]
-    rig.store.push([job(f"j{n}", gate=pack_about(KeySpec("q", (), Tenant(name), 0))) for n, name in enumerate(names)])
+    rig.store.push([job(f"j{n}", gate=pack_key_spec(KeySpec("q", (), Tenant(name), 0)))
+                    for n, name in enumerate(names)])
     rig.push("ready")
     found = rig.store.read_wait_lists([ListHead(f"{TENANT}q {name}", 9) for name in names], lengths_of=FOR_ADMISSION)
     assert [[one.id for one in head] for head in found.heads] == [[f"j{n}"] for n in range(len(names))]
@@ -81,7 +83,7 @@ def test_lines_whose_names_differ_in_a_space_or_a_case_are_not_one(rig: Rig):
 def test_requeue_accepts_only_admission_wait_lists(rig: Rig):
     rig.push("a")
     with pytest.raises(InvalidArgument, match="no job can wait for admission"):
-        rig.store.apply_changes([Change(moves=[Move("a", Event.REQUEUE, line="other")])])
+        rig.store.apply_changes([Change(moves=[Move("a", Event.REQUEUE, list_name="other")])])
     assert rig.state("a") is JobState.READY
 
 

@@ -9,7 +9,7 @@ from storekit import BOOM, Rig, ids, job
 
 from callboard.actors.leader import workflows as flows
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import DueTime, JobState, MinuteEntry, NewJob, OutcomeKind, WaitingCount
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.workflows.plan import At, StepPlan
@@ -70,7 +70,7 @@ def flow(name: str, **options: object) -> list[NewJob]:
 
 
 def test_blocked_job_is_not_listed_as_delayed(rig: Rig):
-    limited = pack_about(KeySpec("x", ("k",), None, 0))
+    limited = pack_key_spec(KeySpec("x", ("k",), None, 0))
     rig.push("late", delay_s=5.0)
     rig.store.push([job("in-line", "x", gate=limited)])
     rig.store.push(flow("f"))

@@ -7,7 +7,7 @@ from storekit import Rig, job
 
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.monitoring import waiting, waits
 from callboard.core.monitoring.waiting import Wait, Waits
 from callboard.core.records import NewJob
@@ -23,7 +23,7 @@ def read(rig: Rig):
 def limited(rig: Rig, queue: str, key: str | None, jobs: int, *, tenant: str = "", delay_s: float = 0.0) -> int:
     """Push them; when that was. A second goes by."""
     now_ms = rig.store.store_now_ms()
-    key_spec = pack_about(KeySpec(queue, (key,) if key else (), Tenant(tenant) if tenant else None))
+    key_spec = pack_key_spec(KeySpec(queue, (key,) if key else (), Tenant(tenant) if tenant else None))
     rig.store.push([job(f"{now_ms}-{number}", queue, gate=key_spec, delay_s=delay_s) for number in range(jobs)])
     rig.clock.advance(1.0)
     return now_ms

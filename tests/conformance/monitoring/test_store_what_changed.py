@@ -108,9 +108,9 @@ def test_newer_records_are_read_and_invalid_ones_counted(rig: Rig):
     give(rig, SetPaused("q", paused=True))
     ((entry,),) = rig.store.read_entries([InList(CHANGE, "orders")]).entries
     newer = encode(["Melt", "q", "bob", {"heat": [1], "queue": "q"}, *decode(entry.data)[4:], "more"])
-    rig.store.apply_changes([Change([Put(CHANGE, "new", newer, "orders", entry.place),
+    rig.store.apply_changes([Change([Put(CHANGE, "new", newer, "orders", entry.position),
                                      Put(CHANGE, "ahead", newer, "orders", 1 << 51),
-                                     Put(CHANGE, entry.id, b"\xc1", "orders", entry.place)])])
+                                     Put(CHANGE, entry.id, b"\xc1", "orders", entry.position)])])
     give(rig, SetPaused("q", paused=False))
     assert [text for text, _ in recorded(rig)] == ["bob ran the admin command Melt for q", "ada resumed q"]
     assert read_changes(rig.store).unreadable == 2

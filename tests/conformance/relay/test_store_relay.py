@@ -12,7 +12,7 @@ from batchkit import pack
 from kit import eventually
 from storekit import job
 
-from callboard.backends.durable.step_memory import StepMemory, jobs_come_from
+from callboard.backends.durable.step_history import StepHistory, jobs_come_from
 from callboard.backends.relay import commits, server, wire
 from callboard.backends.relay.notifier import RelaySubscription
 from callboard.backends.relay.store import RelayStore
@@ -27,7 +27,7 @@ from callboard.core.errors import (
     StoreUnavailable,
     TimeLimitExceeded,
 )
-from callboard.core.execution.run_entries import put_steps, read_memory, watched_id
+from callboard.core.execution.run_entries import load_history, put_steps, watched_id
 from callboard.core.kv.groups import SHARES_MAX_BYTES
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, Put
@@ -86,11 +86,11 @@ class Relay:
     def store_steps(self, jobs, last_data=b"last"):
         """Return for each job True, or the class of its error."""
         def write(taken, data):
-            memory = StepMemory(taken.id, taken.token)
+            memory = StepHistory(taken.id, taken.token)
             memory.read()
             memory.add("step", data)
             memory.write()
-            return read_memory(self.rig.store, taken.id)["step"] == data
+            return load_history(self.rig.store, taken.id)["step"] == data
 
         self.hold_first("apply_changes")
         with jobs_come_from(self.store):
@@ -137,7 +137,7 @@ def test_steps_share_a_commit_and_a_stale_run_is_refused_alone(relay):
     assert relay.store_steps(jobs) == [True] * 4 + [StaleToken] + [True] * 3
     assert relay.sizes == [2, 2 * (JOBS - 1)]
     assert relay.server.shares_commits()
-    assert read_memory(relay.rig.store, jobs[4].id) == {}
+    assert load_history(relay.rig.store, jobs[4].id) == {}
 
 
 def test_shared_commit_reports_each_jobs_own_watcher(relay, monkeypatch):

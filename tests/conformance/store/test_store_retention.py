@@ -121,7 +121,7 @@ def test_state_expires_unless_it_changes_or_a_job_has_its_turn(leader: Leader):
     store = leader.rig.store
 
     def save(*keys: str) -> None:
-        store.apply_changes([Change([Put(STATE, key, b"\x80", place=len(key)) for key in keys])])
+        store.apply_changes([Change([Put(STATE, key, b"\x80", position=len(key)) for key in keys])])
 
     save("account:1", "cart:busy", "cart:changed", "cart:forgotten", *(f"cart:{n}" for n in range(35)))
     leader.rig.push("sleeper")

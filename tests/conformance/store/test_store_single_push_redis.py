@@ -17,7 +17,7 @@ from storeplaces import redis_place, rigs
 
 from callboard.backends.store.redis import producer
 from callboard.core.errors import QueueFull
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import Backoff, QueueLimits
 
 if TYPE_CHECKING:
@@ -158,7 +158,7 @@ def test_both_ways_write_the_same(place: str, new: NewJob, tmp_path: Path, admin
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.parametrize("spec", LIMITED.values(), ids=LIMITED)
 def test_both_ways_write_the_same_for_a_job_with_keys(place, spec, tmp_path, admin, monkeypatch):
-    new = replace(job("a"), gate=pack_about(spec), priority=3)
+    new = replace(job("a"), gate=pack_key_spec(spec), priority=3)
     test_both_ways_write_the_same(place, new, tmp_path, admin, monkeypatch)
 
 
@@ -172,7 +172,7 @@ def test_a_job_with_a_key_notifies_the_leader_and_is_not_given_away(tmp_path, ad
                 dispatchkit.leave(rig, session)
                 topics.subscribe(rig.store._key.removesuffix(b"store") + b"bell:flows")
                 topics.get_message(timeout=WAIT_S)
-                receipts = [pushed(rig, job(name, gate=pack_about(LIMITED["a key"]))) for name in "ab"]
+                receipts = [pushed(rig, job(name, gate=pack_key_spec(LIMITED["a key"]))) for name in "ab"]
                 assert topics.get_message(timeout=WAIT_S) is not None
                 seen.append((receipts, everything(rig, admin)))
         assert seen[0] == seen[1]
@@ -188,7 +188,7 @@ def test_without_a_clock_of_ours_the_servers_counts_in_whole_ms(tmp_path: Path, 
         before_ms, after_ms = (s * 1_000 + us // 1_000 for s, us in (before, admin.time()))
         pushed_ms = msgpack.unpackb(everything(rig, admin)[b"packs"][b"a"], raw=True)[7]
         assert type(pushed_ms) is int
-        assert before_ms <= pushed_ms == rig.store.job("a").place <= after_ms
+        assert before_ms <= pushed_ms == rig.store.job("a").position <= after_ms
 
 
 def test_both_ways_give_the_same_away(new: NewJob, tmp_path: Path, admin: redis.Redis,

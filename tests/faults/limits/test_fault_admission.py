@@ -109,7 +109,7 @@ def test_limit_holds_during_key_handovers_whoever_dies(fleet, kind):
     def hands_over():
         if waiting() < 10 * LIMIT:
             ids.extend(push_limited(nodes, 10 * LIMIT))
-        return any(entry.place == PREFETCHED for entry in admitted()) and next(iter(under_way(nodes)), None)
+        return any(entry.position == PREFETCHED for entry in admitted()) and next(iter(under_way(nodes)), None)
 
     for number in range(KILLS):
         node = eventually(hands_over, 60.0, "a successor waits")

@@ -16,7 +16,7 @@ from callboard.control.commands import this_user
 from callboard.control.socket_client import SocketClient
 from callboard.core.cluster.frames import frame
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.messages import ADMIN_COMMANDS, AskStatus, Done, OrderGiven, RetryJobs, encode_message
 from callboard.core.records import NewJob, ScheduleRow
 from callboard.messages import PushJobs, SetPaused
@@ -74,7 +74,7 @@ def fill(client):
     store, body = client.store, b"\x81\xa1a\x80"
     store.push([NewJob("waits", "boom", "waiting", body), NewJob("to-purge", "boom", "later", body)])
     store.push([NewJob(job_id, "boom", "emails", body, max_attempts=1) for job_id in ("to-retry", "to-forget")])
-    store.push([NewJob(f"of-{name}", "boom", "shared", body, gate=pack_about(KeySpec("shared", (), Tenant(name))))
+    store.push([NewJob(f"of-{name}", "boom", "shared", body, gate=pack_key_spec(KeySpec("shared", (), Tenant(name))))
                 for name in ("acme", "globex")])
     hourly = NewJob("hourly", "boom", "later", body)
     store.put_schedule(ScheduleRow("hourly", "0 0 29 2 *", "UTC", "skip", 60.0, hourly, 0))

@@ -8,8 +8,7 @@ import pytest
 from executor_kit import CLOCK, id_of, lasting_hosts, lines, pids
 from kit import eventually
 
-from callboard.backends.executors.pools import process_work as child_work
-from callboard.backends.executors.pools import watchdog
+from callboard.backends.executors.pools import process_work, watchdog
 from callboard.backends.executors.pools.pool_context import PoolContext
 from callboard.backends.executors.pools.pool_jobs import PoolJobs
 from callboard.backends.executors.pools.processes import Children
@@ -65,8 +64,8 @@ def test_each_job_has_its_own_id_token_and_arguments(rig, log):
 
 
 def test_assignment_is_one_frame_and_collected_completions_are_one_range(rig, monkeypatch):
-    frames, real = [], child_work.frame
-    monkeypatch.setattr(child_work, "frame", lambda *parts: frames.append(parts) or real(*parts))
+    frames, real = [], process_work.frame
+    monkeypatch.setattr(process_work, "frame", lambda *parts: frames.append(parts) or real(*parts))
     rig.recorder.runs.clear()
     with rig.pool.lock:  # nobody collects meanwhile
         tokens = submit_range(rig, [""] * 50)

@@ -15,8 +15,8 @@ import pytest
 from executor_kit import DEADLINE_S, running
 from kit import eventually
 
-from callboard.backends.executors.hosts import fork_host as host
-from callboard.backends.executors.pools import processes as children
+from callboard.backends.executors.hosts import fork_host
+from callboard.backends.executors.pools import processes
 from callboard.core.execution.runs import EndKind
 
 PROGRAM = Path(__file__).with_name("executor_files_program.py")
@@ -71,18 +71,18 @@ def crowded(monkeypatch):
 
     @contextmanager
     def pool(pause_s, slots=9, **options):
-        monkeypatch.setattr(children, "_CRASH_BASE_S", pause_s)
-        monkeypatch.setattr(children, "_CRASH_MAX_S", pause_s)
+        monkeypatch.setattr(processes, "_CRASH_BASE_S", pause_s)
+        monkeypatch.setattr(processes, "_CRASH_MAX_S", pause_s)
         with running("process", slots=3, **options) as rig:
             rig.recorder.wait(lambda output: len(output.of("child.started")) == 3, "three children")
-            open_files = host.open_files
+            open_files = fork_host.open_files
 
             def open_or_refuse():
                 if len(rig.pool.children.links) < 3:
                     return open_files()
                 raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 
-            monkeypatch.setattr(host, "open_files", open_or_refuse)
+            monkeypatch.setattr(fork_host, "open_files", open_or_refuse)
             rig.pool.resize(slots)
             rig.recorder.wait(lambda output: slots == 3 or output.of("child.refused"), "no more children")
             yield rig

@@ -12,7 +12,7 @@ from kit import eventually
 from callboard.backends.executors.pools.processes import Children
 from callboard.backends.executors.shared_memory import CHECK
 from callboard.backends.executors.wire import FromChild, frame
-from callboard.backends.executors.worker_process import base as child_base
+from callboard.backends.executors.worker_process import base
 from callboard.backends.executors.worker_process.base import REPORT_NS, WAKE_RUNS, Account
 from callboard.core.execution.runs import EndKind
 
@@ -78,7 +78,7 @@ def sent():
 
 @pytest.fixture
 def account(sent, monkeypatch):
-    monkeypatch.setattr(child_base, "boot_ns", lambda: 0)
+    monkeypatch.setattr(base, "boot_ns", lambda: 0)
     memory = SimpleNamespace(words=[0] * 8)
     made = Account(SimpleNamespace(send=sent.append), memory)
     completes(made)

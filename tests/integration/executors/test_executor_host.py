@@ -18,7 +18,7 @@ from kit import eventually, family
 from pidfds import open_pidfd
 
 from callboard.backends.executors.options import ExecutorOptions
-from callboard.backends.executors.pools import processes as children
+from callboard.backends.executors.pools import processes
 from callboard.core.errors import AppImportFailed, UnknownOption
 from callboard.core.execution.runs import EndKind
 from callboard.core.records import AssignedRange
@@ -281,8 +281,8 @@ def test_children_that_are_being_forked_when_the_template_dies_are_forked_by_the
 @pytest.mark.templates
 def test_children_that_die_with_their_template_are_replaced_as_soon_as_there_is_another(monkeypatch):
     """They are no children that can't start, however many there were."""
-    monkeypatch.setattr(children, "_CRASH_BASE_S", 1e6)
-    monkeypatch.setattr(children, "_CRASH_MAX_S", 1e6)
+    monkeypatch.setattr(processes, "_CRASH_BASE_S", 1e6)
+    monkeypatch.setattr(processes, "_CRASH_MAX_S", 1e6)
     with running("process", slots=4) as rig:
         rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 4, "its children")
         os.kill(rig.host.template_pid, signal.SIGKILL)

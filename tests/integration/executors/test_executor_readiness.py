@@ -8,7 +8,7 @@ from kit import eventually
 
 from callboard.backends.executors.hosts import host_base
 from callboard.backends.executors.options import ExecutorOptions
-from callboard.backends.executors.pools import process_starts as child_starts
+from callboard.backends.executors.pools import process_starts
 from callboard.core.errors import AppImportFailed
 from callboard.core.execution.runs import EndKind
 from callboard.runtime.node import host_class
@@ -45,7 +45,7 @@ def await_capacity(rig, capacity):
 
 
 def test_each_slot_counts_once_its_process_is_ready_and_a_long_start_is_logged(tmp_path, monkeypatch):
-    monkeypatch.setattr(child_starts, "PROGRESS_S", 0.1)
+    monkeypatch.setattr(process_starts, "PROGRESS_S", 0.1)
     with running("process", 2, app=app_with(tmp_path, LOADS)) as rig:
         rig.recorder.wait(lambda recorder: recorder.of("child.starting"), "the progress")
         assert rig.pool.capacity() == 0
@@ -83,7 +83,7 @@ def test_a_process_that_outlasts_the_start_timeout_shows_where_and_is_replaced(t
 
 @pytest.mark.slow
 def test_a_stop_does_not_wait_for_a_process_that_still_loads(tmp_path, monkeypatch):
-    monkeypatch.setattr(child_starts, "SLOW_S", 0.1)
+    monkeypatch.setattr(process_starts, "SLOW_S", 0.1)
     with running("process", 1, app=app_with(tmp_path, LOADS)) as rig:
         eventually(lambda: rig.pool.children.links, DEADLINE_S, "a process")
         rig.pool.resize(0)

@@ -14,14 +14,14 @@ import pytest
 from executor_kit import CLOCK, alive, pids, running
 from kit import eventually
 
-from callboard.backends.executors.hosts import fork_host as host
+from callboard.backends.executors.hosts import fork_host
 from callboard.backends.executors.hosts.guard import SHELL
 from callboard.core.execution.runs import EndKind
 
 
 @pytest.fixture(params=["thread", "asyncio"])
 def kind(request, monkeypatch):
-    monkeypatch.setattr(host, "REST_S", (0.0, 0.0))
+    monkeypatch.setattr(fork_host, "REST_S", (0.0, 0.0))
     return request.param
 
 
@@ -84,7 +84,7 @@ def test_a_job_that_reaches_its_limit_has_the_next_template_made_ready(kind, tmp
 @pytest.mark.slow
 @pytest.mark.skipif(not Path(SHELL).exists(), reason=f"there is no {SHELL}")
 def test_a_guard_that_is_asleep_wakes_to_reap_what_jobs_leave_behind(kind, tmp_path, monkeypatch):
-    monkeypatch.setattr(host, "_ORPHANS_POLL_S", 0.01)
+    monkeypatch.setattr(fork_host, "_ORPHANS_POLL_S", 0.01)
     with running(kind) as rig:
         guard = rests(rig)
         assert program(guard).startswith(SHELL)
@@ -108,7 +108,7 @@ def test_a_guard_that_is_killed_takes_its_child_along_and_both_are_replaced(kind
 
 
 def test_a_guard_and_its_child_that_are_found_dead_together_are_replaced(kind, monkeypatch):
-    monkeypatch.setattr(host, "REST_S", (0.0, 1e6))  # a second guard would notice the dead child, too
+    monkeypatch.setattr(fork_host, "REST_S", (0.0, 1e6))  # a second guard would notice the dead child, too
     with running(kind) as rig:
         guard, busy, dead = rests(rig), threading.Event(), threading.Event()
         (link,) = rig.pool.children.links

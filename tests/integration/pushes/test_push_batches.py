@@ -18,7 +18,7 @@ from callboard.backends.store.encrypted import Encryptor
 from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import InvalidArgument, PayloadTooLarge, Unserialisable
 from callboard.core.leader.due import DUE_TOPIC
-from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.wait_lists import spec_of
 from callboard.core.records import NewBatch, PushReceipt
 from callboard.core.storage.batches import JOB_BATCH_MAX_BYTES, PIECES_MAX_BYTES, SHARES_MAX_BYTES, ids_in, parts_in
 from callboard.core.storage.ids import ids_from, split_id
@@ -258,7 +258,7 @@ def test_pushes_with_changing_keys_reuse_a_bounded_number_of_templates(queue, mo
     for key in "ababcdb":
         queue.push(packed.bind(), limit=key)
     assert "".join(made) == "abcdb"
-    assert "".join(about_of(job.gate).keys[0] for job in queue.store.jobs) == "ababcdb"
+    assert "".join(spec_of(job.key_spec).keys[0] for job in queue.store.jobs) == "ababcdb"
 
 
 def test_single_pushes_reuse_their_packer_but_not_a_large_buffer(queue, monkeypatch):

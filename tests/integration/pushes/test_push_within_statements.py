@@ -22,12 +22,12 @@ from callboard.backends.store.sql.mariadb.caller_transaction import CallerConnec
 from callboard.backends.store.sql.postgresql.connection import Pipeline, PostgresqlConnection
 from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, SchemaTooNew, StoreUnavailable
 from callboard.core.leader.due import DUE_TOPIC
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.records import JobState, NewJob, Plan, QueueLimits, TermClaim
 
 WAIT_S = 20.0
 BOUND = 6
-KEYED = pack_about(KeySpec("q", keys=("k",)))
+KEYED = pack_key_spec(KeySpec("q", keys=("k",)))
 
 
 def job(job_id, **options):
@@ -84,7 +84,7 @@ def written(caller, job_id):
 
 @pytest.mark.parametrize("options", [
     {}, {"priority": 3}, {"delay_s": 60.0}, {"max_attempts": 7}, {"gate": KEYED}, {"gate": KEYED, "delay_s": 60.0},
-    {"gate": pack_about(KeySpec("q", tenant=Tenant("\u00e4 b")))}], ids="-".join)
+    {"gate": pack_key_spec(KeySpec("q", tenant=Tenant("\u00e4 b")))}], ids="-".join)
 def test_postgresql_takes_one_statement_and_writes_the_same(store, caller, sent, options):
     assert store.push([job("within", **options)], connection=caller).new == 1
     assert sent == ["SAVEPOINT", "WITH", "RELEASE"]

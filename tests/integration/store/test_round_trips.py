@@ -22,7 +22,7 @@ from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql import open_mariadb, open_postgresql
 from callboard.core.error_record import encode_error
 from callboard.core.leader.unroutable import unroutable_list
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import (
     Assignment,
     DirectDispatch,
@@ -150,7 +150,7 @@ def test_jobs_are_pushed(counted):
 @pytest.mark.parametrize("proxied", ["postgresql"], indirect=True)
 def test_a_single_job_takes_one(counted):
     counted.push(1)
-    for settings in ({}, {"delay_s": 9.0}, {"gate": pack_about(KeySpec("q", keys=("k",)))}):
+    for settings in ({}, {"delay_s": 9.0}, {"gate": pack_key_spec(KeySpec("q", keys=("k",)))}):
         assert counted.count(lambda settings=settings: counted.push(1, **settings)) == 1
 
 
@@ -227,7 +227,7 @@ def test_rerouting_stays_within_its_round_trips(counted):
         assert counted.count(lambda outcomes=outcomes: counted.store.finish(counted.sessions[0], outcomes)) <= 2
     found = []
     assert counted.count(lambda: found.append(counted.store.unroutable_jobs())) == 1 + 3
-    plan = Plan(reroutes=tuple(RerouteAssignment(session, "p", group.queue, group.line, 2)
+    plan = Plan(reroutes=tuple(RerouteAssignment(session, "p", group.queue, group.list_name, 2)
                                for group in found[0].groups for session in counted.sessions))
     receipts = []
     assert counted.count(lambda: receipts.append(counted.store.assign(counted.epoch, plan))) <= 2

@@ -14,7 +14,7 @@ from webkit import Board, without_nodes
 import callboard
 from callboard import testing
 from callboard.core.cluster.socket_messages import KnownJobs
-from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.wait_lists import spec_of
 from callboard.core.messages import decode_message, encode_message
 from callboard.core.records import KeyLimit
 from callboard.core.registry import registry
@@ -70,7 +70,7 @@ def test_fork_cron_entry_and_push_by_name_keep_the_costs(queue):
         (entry,) = (row for row in queue.store.schedules() if row.name == "costs")
     (spec,) = decode_message(encode_message(KnownJobs((registry.spec("costs.ask"),)))).specs
     for job in (queue.store.job(queue.fork(job_id)), entry.job, job_of_spec(spec, {}, {})):
-        assert about_of(job.gate).costs == (("tokens:m", 40),)
+        assert spec_of(job.key_spec).costs == (("tokens:m", 40),)
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ import pytest
 from pasts import keys_minute, write
 from webkit import EVIL, Board, body, without_nodes
 
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.monitoring.forecast import key_pace
 from callboard.core.monitoring.rollups import KeyUse, Rollup
 from callboard.core.records import KeyLimit, NewJob
@@ -23,7 +23,7 @@ def url(monkeypatch):
 
 
 def call(board, key, jobs, name="charge", queue="pay"):
-    key_spec = pack_about(KeySpec(queue, (key,)))
+    key_spec = pack_key_spec(KeySpec(queue, (key,)))
     store = board.client.store
     first = sum(one.delayed for one in store.counts())
     store.push([NewJob(f"j{first + n}", name, queue, body(), gate=key_spec) for n in range(jobs)])

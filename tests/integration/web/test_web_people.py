@@ -20,7 +20,7 @@ import callboard.web
 from callboard.config.sources import Config
 from callboard.core.body import encode_body
 from callboard.core.error_record import encode_error
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import ErrorRecord, Held, NewJob, Outcome, OutcomeKind, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
 from callboard.web.application import PAGES
@@ -90,7 +90,7 @@ def fill(client):
     for key in ("stripe", LONG):
         client.limit_key(key, running=3)
         store.push([NewJob(f"calls-{key}", f"call_{key}", "emails", encode_body("any", {}, {}),
-                           gate=pack_about(KeySpec("emails", (key,))))])
+                           gate=pack_key_spec(KeySpec("emails", (key,))))])
     client.stop_key(LONG, until=600, reason="503 from their side")
     now = store.store_now_ms() // 60_000
     ran = [("emails", "send", 90, 0.1), (LONG, f"{LONG}_job", 9, 30.0, 1, "TimeoutError")]

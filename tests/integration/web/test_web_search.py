@@ -163,7 +163,7 @@ def test_a_job_is_edited_and_runs_as_a_new_one(board, caplog):
     assert ways == {f"/job?id={new.id}"}, "sent twice, it is one job"
     assert new.arguments == {"customer": 2, "note": "c\nd", "api_token": "kept", "raw": b"\0"}
     assert (new.tags, new.queue, new.priority, new.headers) == (("customer:2",), "other", 5, {"edited-from": old})
-    assert board.client.store.job(new.id).line.endswith("account:2")
+    assert board.client.store.job(new.id).list_name.endswith("account:2")
     assert queue.job(old).state == "cancelled"
     assert "by ada" in caplog.text
     given = ended(board, tags=["by hand"])

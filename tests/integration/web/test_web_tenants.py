@@ -13,7 +13,7 @@ from webkit import Board, without_nodes
 from callboard.core.body import encode_body
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
-from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_key_spec
 from callboard.core.limits.wait_lists import wait_list_of
 from callboard.core.monitoring.changes import DEPLOY, Changed, Changes
 from callboard.core.records import NewJob, Outcome, OutcomeKind
@@ -33,12 +33,13 @@ def board(monkeypatch):
 def fill(store):
     """Of globex five wait for their turn and three for the key; of the other tenant, one for its turn."""
     for tenant, jobs in (("globex", 8), (EVIL, 1)):
-        key_spec = pack_about(KeySpec("docs", ("ocr",), Tenant(tenant)))
+        key_spec = pack_key_spec(KeySpec("docs", ("ocr",), Tenant(tenant)))
         store.push([NewJob(f"{jobs}-{n}", "read", "docs", encode_body("read", {}, {}), gate=key_spec)
                     for n in range(jobs)])
     about = KeySpec("docs", ("ocr",), Tenant("globex"))
     store.apply_changes(
-        [Change(moves=[Move(f"8-{n}", Event.REQUEUE, leaves=wait_list_of(about, None), line=wait_list_of(about, "ocr"))
+        [Change(moves=[Move(f"8-{n}", Event.REQUEUE, leaves=wait_list_of(about, None),
+                            list_name=wait_list_of(about, "ocr"))
                        for n in range(3)])])
 
 

@@ -40,7 +40,7 @@ class StepWrite(NamedTuple):
 
     job_id: str
     batch_id: str
-    place: int
+    position: int
     epoch: int
     assignment: int
     page: str
@@ -105,7 +105,7 @@ def is_refused(job: NewJob, aging_ms: int | None, max_depth: int | None, order: 
 
 def topic_of(job: NewJob) -> str:
     """Return the topic by which the leader learns of the job."""
-    if job.gate is not None:
+    if job.key_spec is not None:
         return "flows"
     return DUE_TOPIC if job.delay_s > 0 else "leader"
 
@@ -128,7 +128,7 @@ def call_for(job: NewJob, store_id: str, aging_s: float, most: int | None, now_m
     usual = "producer.push_single_ready" if by_order else "producer.push_single_waiting"
     return usual if most is None and channel is None else "producer.push_single", (
         job.queue, job.name, job.priority, row.due_ms or 0, row.options, job.id, job.body, int(not ready), int(ready),
-        store_id, SCHEMA_VERSION, row.line, row.place, most, job.gate, now_ms, int(by_order), channel,
+        store_id, SCHEMA_VERSION, row.list_name, row.position, most, job.key_spec, now_ms, int(by_order), channel,
         None if channel is None else f":{topic_of(job)}")
 
 

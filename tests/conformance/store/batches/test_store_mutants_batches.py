@@ -50,7 +50,7 @@ def head_of(job_id: str) -> str:
     return (split_id(job_id) or (job_id,))[0]
 
 
-def of_pack(rows: Iterable[JobRow], job_id: str) -> list[JobRow]:
+def of_batch(rows: Iterable[JobRow], job_id: str) -> list[JobRow]:
     return [row for row in rows if head_of(row.job.id) == head_of(job_id)]
 
 
@@ -65,13 +65,13 @@ def all_have_the_first_body(real, pack, place):
 @instead_of(table, "spot_after", going.test_released_jobs_keep_their_positions)
 def what_comes_back_goes_behind_its_pack(real, *more, **named):
     spot = real(*more, **named)
-    return spot._replace(place=spot.place + 1)
+    return spot._replace(position=spot.position + 1)
 
 
 @instead_of(table, "pushed_spot", partial(going.test_jobs_go_by_rank_across_batches_and_singles, step=4))
 def batches_go_before_single_jobs(real, job, *more):
     spot = real(job, *more)
-    return spot._replace(place=spot.place - bool(split_id(job.id)))
+    return spot._replace(position=spot.position - bool(split_id(job.id)))
 
 
 @instead_of(QueueRow, "refuses", going.test_a_depth_counts_jobs_and_refuses_the_whole_push)
@@ -125,7 +125,8 @@ def a_range_has_jobs_that_differ(_real, before, job):
 
 
 @instead_of(nodes, "_may_end", finishing.test_a_run_that_names_its_jobs_wrongly_is_stale,
-            partial(finishing.test_a_job_that_is_anothers_by_now_is_stale_and_the_rest_of_the_run_completes, place=2))
+            partial(finishing.test_a_job_that_is_anothers_by_now_is_stale_and_the_rest_of_the_run_completes,
+                    position=2))
 def tokens_are_not_compared(real, row, outcome):
     return real(row, outcome._replace(held=outcome.held._replace(token=row.token)))
 
@@ -211,7 +212,7 @@ def unroutable_jobs_are_in_arrival_order(_real, found, line, limit):
                                      rest_expires_first=True) for back in ("handed back", "rescued")))
 def a_pack_expires_once(real, found, row, event, *more, **named):
     real(found, row, event, *more, **named)
-    for one in of_pack(found.rows.values(), row.job.id) if event is Event.EXPIRE else ():
+    for one in of_batch(found.rows.values(), row.job.id) if event is Event.EXPIRE else ():
         if one.session is not None:
             one.expires_ms = None
 
@@ -222,7 +223,7 @@ def a_pack_expires_once(real, found, row, event, *more, **named):
 @instead_of(Table, "is_known", partial(knowing.test_a_pack_after_some_of_its_jobs_brings_the_others, places=(3,)),
             knowing.test_an_id_beyond_the_end_of_a_pack_is_a_job_of_its_own)
 def a_head_makes_all_its_ids_known(real, found, job_id):
-    return real(found, job_id) or bool(of_pack(found.rows.values(), job_id))
+    return real(found, job_id) or bool(of_batch(found.rows.values(), job_id))
 
 
 @instead_of(Table, "is_known", partial(knowing.test_single_jobs_after_their_pack_are_known, places=(3,)))
@@ -233,7 +234,7 @@ def only_the_first_id_of_a_pack_is_known(real, found, job_id):
 @instead_of(Table, "is_known", partial(knowing.test_ids_that_were_purged_or_forgotten_are_free_and_the_others_are_not,
                                        as_pack=False))
 def an_id_is_free_only_with_its_whole_pack(real, found, job_id):
-    return real(found, job_id) or (job_id in found.remembered and bool(of_pack(found.rows.values(), job_id)))
+    return real(found, job_id) or (job_id in found.remembered and bool(of_batch(found.rows.values(), job_id)))
 
 
 @instead_of(Table, "is_known", knowing.test_ids_of_a_pack_are_known_until_they_are_old)
@@ -247,7 +248,7 @@ def ids_go_with_their_run(_real, found, job_id):
 @instead_of(MemoryStore, "cancel", partial(operating.test_one_job_is_cancelled_and_its_pack_goes_on, state="r"),
             finishing.test_only_the_job_that_an_operator_named_is_asked_to_stop)
 def a_cancel_takes_the_rest_of_its_run(real, store, job_id):
-    return [real(store, row.job.id) for row in of_pack(store._table.rows.values(), job_id) if row.job.id >= job_id][0]  # noqa: RUF015 - all are cancelled
+    return [real(store, row.job.id) for row in of_batch(store._table.rows.values(), job_id) if row.job.id >= job_id][0]  # noqa: RUF015 - all are cancelled
 
 
 @instead_of(MemoryStore, "retry_failed", operating.test_one_failed_job_is_retried_by_its_own_token)
@@ -260,7 +261,7 @@ def a_retry_compares_only_the_assignment(real, store, job_id, _token):
             operating.test_the_oldest_end_of_a_pack_goes_first_and_what_lives_keeps_its_body)
 def the_bodies_of_a_pack_go_with_one_job(real, found, row, *more, **named):
     real(found, row, *more, **named)
-    for one in of_pack(found.rows.values(), row.job.id):
+    for one in of_batch(found.rows.values(), row.job.id):
         one.job = replace(one.job, body=b"")
 
 
@@ -272,7 +273,7 @@ def pruning_takes_whole_runs(real, found, kept, lane, now_ms):
 
 @instead_of(Table, "ref_of", partial(operating.test_pages_of_the_newest_jobs_end_within_runs, state=JobState.READY))
 def a_page_goes_on_before_its_pack(_real, found, job_id):
-    return of_pack(found.rows.values(), job_id)[0].ref
+    return of_batch(found.rows.values(), job_id)[0].ref
 
 
 @instead_of(MemoryStore, "in_order", partial(operating.test_pages_in_a_states_own_order_end_within_runs,
@@ -280,7 +281,7 @@ def a_page_goes_on_before_its_pack(_real, found, job_id):
 def a_page_goes_on_behind_its_run(real, store, *more):
     page = real(store, *more)
     rows = store._table.rows.values()
-    return page._replace(next=page.next and page.next._replace(ref=of_pack(rows, page.jobs[-1].id)[-1].ref))
+    return page._replace(next=page.next and page.next._replace(ref=of_batch(rows, page.jobs[-1].id)[-1].ref))
 
 
 @pytest.mark.parametrize(("owner", "name", "bug", "check"), BUGS, ids=[bug.__name__ for _, _, bug, _ in BUGS])

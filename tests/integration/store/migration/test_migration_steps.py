@@ -276,7 +276,7 @@ def test_no_session_holds_a_job_and_counters_and_report_are_accurate(url):
     assert {job_id: jobs[job_id].state for job_id in (*HELD, "unknown")} == dict.fromkeys(
         (*HELD, "unknown"), JobState.READY) | {"running-once": JobState.FAILED}
     assert (jobs["running"].losses, jobs["running"].progress, jobs["running"].history[-1].end) == (1, None, "lose")
-    assert (jobs["alone"].line, jobs["for-years"].line, jobs["unheard~b"].line) == (
+    assert (jobs["alone"].list_name, jobs["for-years"].list_name, jobs["unheard~b"].list_name) == (
         "/alone risky", "/later", "/wait job step flows")
     assert report.states == Counter(job.state.name.lower() for job in jobs.values()) | Counter(forgotten=3)
     assert (report.carried["jobs"], report.released, report.unshelved) == (len(jobs), {"failed": 1, "ready": 7}, 1)
@@ -287,7 +287,7 @@ def test_no_session_holds_a_job_and_counters_and_report_are_accurate(url):
             if getattr(one, state) != there[one.queue, state]] == []
     assert feed == [("unheard~a", JobState.COMPLETED, b"\x92"), ("unseen", JobState.WAITING, None)]
     assert [entry.id for entry in entries["holds", ""]] == ["account:1-0", "account:1-1", "stripe-0", "stripe-1"]
-    assert [entry.place for entry in entries["expires", ""]] == [jobs["careful"].expires_ms]
+    assert [entry.position for entry in entries["expires", ""]] == [jobs["careful"].expires_ms]
     with closing(open_store(url, SystemClock())) as store:
         assert store.sessions() == ()
 
@@ -334,7 +334,7 @@ def test_unprocessed_limit_changes_strand_no_job_and_exceed_no_limit(kind, url):
     change(kind, url, "chain~b", losses=2)
     migrate(url)
     jobs, _, feed, entries = all_of(url)
-    assert [(jobs[job_id].line, jobs[job_id].place) for job_id in ("unheard~b", "account:1-0")] == [
+    assert [(jobs[job_id].list_name, jobs[job_id].position) for job_id in ("unheard~b", "account:1-0")] == [
         ("/wait gate later", 1234), ("/wait gate later", 2345)]
     assert [entry.id for entry in entries["holds", ""]] == ["account:1-1", "stripe-1"]
     assert [one[:2] for one in feed[2:]] == [("~account:1-1", JobState.DELAYED), ("chain~b", JobState.FAILED)]

@@ -17,7 +17,7 @@ from servers import shared
 
 from callboard.core.error_record import decode_error
 from callboard.core.errors import StoreError
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import (
     Assignment,
     Completed,
@@ -217,7 +217,7 @@ def test_an_absurd_count_of_a_line_keeps_no_job_back_and_ends_with_the_line(scen
 
 
 WAITING = {"ready": {}, "delayed": {"delay_s": 9.0}, "for its steps": {"waits": True},
-           "at a gate": {"gate": pack_about(KeySpec("q", ("k",), None, 0))}}
+           "at a gate": {"gate": pack_key_spec(KeySpec("q", ("k",), None, 0))}}
 
 
 @pytest.mark.parametrize("options", WAITING.values(), ids=WAITING)

@@ -15,7 +15,7 @@ from servers import shared
 from callboard.backends.store.redis import open_redis
 from callboard.core.errors import StoreError
 from callboard.core.leader.unroutable import unroutable_list
-from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import (
     Assignment,
     JobState,
@@ -82,8 +82,8 @@ def test_nothing_stays_of_jobs_that_are_gone(scene: Scene, *, at_once: bool):
     store = scene.store
     store.push([replace(job("done", unique="p", unique_until=UniqueUntil.PERIOD, unique_period_s=5.0), body=LARGE),
                 job("failed", unique="k"), job("shelved"), job("retried", expires_s=50.0), job("stopped"),
-                job("gated", gate=pack_about(KeySpec("q", ("k",), None, 0))), job("later", delay_s=9.0, expires_s=99.0),
-                job("f~a", waits=True)])
+                job("gated", gate=pack_key_spec(KeySpec("q", ("k",), None, 0))),
+                job("later", delay_s=9.0, expires_s=99.0), job("f~a", waits=True)])
     done, failed, unroutable, retried, stopped = scene.run(5)
     store.remember("done", done.token, b"step")
     store.await_end("retried")

@@ -116,11 +116,11 @@ def test_a_claim_goes_with_the_callers_own_rows_and_is_won_once(url, store, ends
         late.raw.cursor().execute("SELECT * FROM callboard_notes")  # its snapshot, at REPEATABLE READ
         store.push([job("a")], connection=caller.given)
         assert store.state_within("a", caller.given) is JobState.READY
-        assert store.claim_within(puts, caller.given, rings="flows")
-        assert not store.claim_within(puts, caller.given, rings="flows")
+        assert store.claim_within(puts, caller.given, topic="flows")
+        assert not store.claim_within(puts, caller.given, topic="flows")
         getattr(caller, ends)()
         assert asked(url, "SELECT count(*) FROM callboard_notes") == [(2 if ends == "commit" else 0,)]
-        assert store.claim_within(puts, late.given, rings="flows") is (ends == "rollback")
+        assert store.claim_within(puts, late.given, topic="flows") is (ends == "rollback")
 
 
 def test_a_refused_push_leaves_the_transaction_as_it_was(url, store):

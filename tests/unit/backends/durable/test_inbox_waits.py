@@ -250,7 +250,8 @@ def test_fork_reads_on_when_the_reader_behind_it_is_cancelled(lab):
     lab.queue.cancel(first)
     lab.id = lab.queue.fork(first)
     lab.work()
-    inbox.delete(lab.queue.store, inbox.box_of_key("k"))  # as if the next post had come before the fork's first run
+    # As if the next post had come before the fork's first run.
+    inbox.delete(lab.queue.store, inbox.inbox_id_of_key("k"))
     behind = lab.queue.post(reader, "b")
     lab.queue.rerun(lab.id, "second")
     lab.work()
@@ -371,7 +372,7 @@ def test_messages_and_readers_are_encrypted_and_need_the_key(lab):
     pytest.importorskip("cryptography")
     queue = callboard.Queue(sealed(lab.queue.store, PayloadKeys(["k" * 32])), "memory://")
     reader = queue.post(bound := as_job(lambda text: text, serial="k").bind("secret"), "secret")
-    assert "secret" not in repr(lab.queue.store.read_entries([InList(MAIL, inbox.box_in(reader))]))
+    assert "secret" not in repr(lab.queue.store.read_entries([InList(MAIL, inbox.inbox_id_in(reader))]))
     assert (queue.inbox(reader).messages, "encrypted" in lab.queue.inbox(reader).unreadable) == (["secret"], True)
     for to in (reader, bound, queue.push(bound)):
         with pytest.raises(UsageError, match="payload key"):
@@ -387,7 +388,7 @@ def test_each_reader_renews_the_payload_key_of_an_inbox_that_is_never_empty(lab,
     if started_by == "post":
         both.post(bound, 2)
     else:
-        assert check_inboxes(both.store, None, [inbox.box_in(reader)]) == (1, [])
+        assert check_inboxes(both.store, None, [inbox.inbox_id_in(reader)]) == (1, [])
     assert new.post(bound, 3) != reader
 
 

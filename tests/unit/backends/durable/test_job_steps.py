@@ -14,7 +14,7 @@ import pytest
 
 import callboard
 from callboard import testing
-from callboard.core.durable.memory import read_pages, with_entries
+from callboard.core.durable.history_format import read_pages, with_entries
 from callboard.core.durable.steps import decode_step, encode_step, pack_steps
 from callboard.core.errors import InvalidArgument, PermanentError
 from callboard.core.execution.result import LARGE_MAX_BYTES

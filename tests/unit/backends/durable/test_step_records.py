@@ -10,11 +10,11 @@ from durablekit import as_job, open_lab
 
 import callboard
 from callboard import current_job
-from callboard.backends.durable import step_memory, step_records
+from callboard.backends.durable import step_history, step_records
 from callboard.backends.executors.runs.job_runner import Run
-from callboard.core.durable.memory import DONE_AT, Begun, begun_of
+from callboard.core.durable.history_format import DONE_AT, Begun, begun_of
 from callboard.core.durable.steps import pack_steps
-from callboard.core.execution.run_entries import put_steps, read_memory
+from callboard.core.execution.run_entries import load_history, put_steps
 from callboard.core.kv.values import Change
 
 
@@ -30,14 +30,14 @@ def errors_of(lab, name="pay"):
 
 def test_step_has_its_times_in_a_form_that_older_nodes_read(lab, monkeypatch):
     now_ns = [0]
-    monkeypatch.setattr(step_memory, "boot_ns", lambda: now_ns[-1])
+    monkeypatch.setattr(step_history, "boot_ns", lambda: now_ns[-1])
     lab.start(lambda: current_job().step("pay", now_ns.append, 250_000_000))
     step, store = lab.queue.steps(lab.id)["pay"], lab.queue.store
     assert (step.started_ms, step.duration_s, step.arguments) == (store.store_now_ms(), 0.25, None)
-    memory, old = read_memory(store, lab.id), Begun(step.finished_ms)
-    assert begun_of(memory[DONE_AT + "pay"]) == old
-    assert len(memory[DONE_AT + "pay"]) == len(old.pack()) + 2
-    page = pack_steps(memory | {DONE_AT + "pay": old.pack()}, "")
+    history, old = load_history(store, lab.id), Begun(step.finished_ms)
+    assert begun_of(history[DONE_AT + "pay"]) == old
+    assert len(history[DONE_AT + "pay"]) == len(old.pack()) + 2
+    page = pack_steps(history | {DONE_AT + "pay": old.pack()}, "")
     store.apply_changes([Change([put_steps(lab.id, page)], owner=lab.id)])
     step = lab.queue.steps(lab.id)["pay"]
     assert (step.state, step.started_at, step.duration_s, step.finished_ms) == ("done", None, None, old.since_ms)
@@ -65,8 +65,8 @@ def test_every_attempts_error_is_kept_and_logged(lab, monkeypatch, is_async, own
 
 
 def test_records_take_one_write_for_each_attempt(lab, monkeypatch):
-    writes, write = [], step_memory.StepMemory._write_pages
-    monkeypatch.setattr(step_memory.StepMemory, "_write_pages", lambda *args: writes.append(1) or write(*args))
+    writes, write = [], step_history.StepHistory._write_pages
+    monkeypatch.setattr(step_history.StepHistory, "_write_pages", lambda *args: writes.append(1) or write(*args))
     pay = callboard.step(lab.do, retry_after=0)
     lab.start(lambda: [current_job().step(name, pay, name, 1) for name in "ab"], record_arguments=True)
     assert len(writes) == len(lab.did) == 4
@@ -127,7 +127,7 @@ def test_arguments_are_named_and_secret_ones_never_stored(lab):
     assert [step.arguments for step in lab.queue.steps(lab.id).values()] == [
         {"order": 1, "password": "***", "headers": {"Cookie": "***"}}, {"order": 2, "password": "***"},
         {"api_key": "***"}, {"1": 4, "2": 5}]
-    assert b"hunter2" not in b"".join(read_memory(lab.queue.store, lab.id).values())
+    assert b"hunter2" not in b"".join(load_history(lab.queue.store, lab.id).values())
 
 
 def test_connection_of_a_transaction_shifts_no_name():

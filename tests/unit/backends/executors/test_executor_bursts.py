@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from callboard.backends.executors.worker_process import main as child
+from callboard.backends.executors.worker_process import main
 from callboard.backends.executors.worker_process import output as child_io
 from callboard.core.execution.output_limit import OutputLimit
 
@@ -37,5 +37,5 @@ def test_the_last_lines_of_a_burst_are_sent_while_the_job_goes_on(monkeypatch):
 def test_a_child_seeds_the_generators_that_it_has_inherited(monkeypatch, name):
     seeded = []
     monkeypatch.setitem(sys.modules, name, SimpleNamespace(seed=lambda: seeded.append(name)))
-    child._reseed()
+    main._reseed()
     assert seeded == [name]

@@ -11,7 +11,7 @@ import callboard
 from callboard import InvalidArgument, JobFailed, NotFound, Workflow, chain, chord, group, result, testing
 from callboard.core.codec import decode
 from callboard.core.errors import CodecError
-from callboard.core.limits.key_spec import unpack_about
+from callboard.core.limits.key_spec import unpack_key_spec
 from callboard.core.workflows.inputs import inputs_of, read_inputs
 
 ran: list[object] = []
@@ -185,8 +185,8 @@ def test_a_workflow_begins_after_its_delay_and_only_once_so(options):
 def test_tenant_and_limit_hold_for_all_jobs_beside_their_own_keys(queue):
     outcome(queue, chain(pay.bind(), find.bind(collects=False)), tenant="acme", limit="imports")
     root, *jobs = queue.store.pushed
-    found = [unpack_about(job.gate) for job in jobs]
-    assert root.gate is None
+    found = [unpack_key_spec(job.key_spec) for job in jobs]
+    assert root.key_spec is None
     assert {one.tenant.name for one in found} == {"acme"}
     assert [one.keys for one in found] == [("imports", "stripe"), *[("imports",)] * 4]
 

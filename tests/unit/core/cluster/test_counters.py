@@ -8,7 +8,7 @@ from callboard.core.kv.values import KvEntry, Sweep
 
 
 def entries_of(puts):
-    return [KvEntry(put.id, 7, put.line, put.place, put.data) for put in puts]
+    return [KvEntry(put.id, 7, put.list_name, put.position, put.data) for put in puts]
 
 
 def test_a_cluster_that_was_carried_over_keeps_its_id_and_its_numbers_go_on():

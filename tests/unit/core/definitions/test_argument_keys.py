@@ -12,7 +12,7 @@ import callboard
 from callboard import Tenant, Unique, Workflow, result
 from callboard.core.body import read_body
 from callboard.core.cluster.socket_messages import KnownJobs
-from callboard.core.limits.key_spec import unpack_about
+from callboard.core.limits.key_spec import unpack_key_spec
 from callboard.core.messages import decode_message, encode_message
 from callboard.core.registry import registry
 from callboard.pushes.job_template import job_of_spec
@@ -40,9 +40,9 @@ def loose(what=7) -> None:
 
 def keys(job) -> tuple:
     """Return the keys that the leader uses; the body must agree."""
-    about, declared = unpack_about(job.gate), read_body(job.body).options
-    assert (declared.get("limit", ()), declared.get("tenant")) == (about.keys, about.tenant)
-    return about.keys, about.tenant and about.tenant.name
+    spec, declared = unpack_key_spec(job.key_spec), read_body(job.body).options
+    assert (declared.get("limit", ()), declared.get("tenant")) == (spec.keys, spec.tenant)
+    return spec.keys, spec.tenant and spec.tenant.name
 
 
 def told(name: str):
@@ -64,7 +64,7 @@ def test_each_way_of_pushing_makes_each_job_s_own_keys():
     queue.store.push([job_of_spec(told("keys.sync"), {}, {}, {"customer": "h"})])
     pushed = [job for job in queue.store.pushed if job.name == "keys.sync"]
     assert list(map(keys, pushed)) == [((f"account:{one}", "api"), one) for one in "abcdefgh"]
-    assert unpack_about(pushed[0].gate).tenant == Tenant("a", 2)
+    assert unpack_key_spec(pushed[0].key_spec).tenant == Tenant("a", 2)
     assert len(drain(queue).completed) == 8
 
 
@@ -160,7 +160,7 @@ def test_a_class_may_have_a_limit_and_a_tenant_of_its_own():
         def handle(self) -> None:
             """Nothing."""
 
-    assert memory_queue().prepare(Page(), {}).gate is None
+    assert memory_queue().prepare(Page(), {}).key_spec is None
 
 
 @callboard.job(name="keys.tagged", tags=["customer:{customer}", "json {}", "zone:{zone}"])

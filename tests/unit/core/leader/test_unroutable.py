@@ -79,8 +79,8 @@ def test_unroutable_jobs_without_room_wait_and_are_checked_again():
 def test_two_unroutable_lists_share_free_capacity():
     found = unroutable(unroutable_group("a", 3), unroutable_group("b", 3), s1=("a", "b"))
     plan, more = reroute(found, [view(1)], frozenset(), max_batch=100)
-    assert [(one.line, one.jobs) for one in plan.reroutes] == [(unroutable_list("q", "a"), 3),
-                                                               (unroutable_list("q", "b"), 1)]
+    assert [(one.list_name, one.jobs) for one in plan.reroutes] == [(unroutable_list("q", "a"), 3),
+                                                                    (unroutable_list("q", "b"), 1)]
     assert more
 
 
@@ -94,7 +94,7 @@ def test_never_more_than_there_is(waiting, nodes, max_batch):
     plan, _ = reroute(found, views, frozenset(), max_batch=max_batch)
     assert sum(one.jobs for one in plan.reroutes) <= max_batch
     for one in found.groups:
-        reroutes = [order for order in plan.reroutes if order.line == one.line]
+        reroutes = [order for order in plan.reroutes if order.list_name == one.list_name]
         assert sum(order.jobs for order in reroutes) <= one.jobs
         assert all(digest(one.name) in found.known[order.session] for order in reroutes)
     for each in views:

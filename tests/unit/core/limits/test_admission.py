@@ -10,7 +10,7 @@ import pytest
 from callboard.core.errors import InvalidArgument
 from callboard.core.limits.admission import ROUND_MAX, Admission
 from callboard.core.limits.key_capacity import KeyCapacity
-from callboard.core.limits.key_spec import KeySpec, Tenant, keys_of, pack_about, tenant_of, unpack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, keys_of, pack_key_spec, tenant_of, unpack_key_spec
 from callboard.core.limits.wait_lists import KEY, RESTS, Joined, first_wait_list
 from callboard.core.records import ADMITTED, GONE, AdmissionView, JobState, KeyLimit, KeyRow, LimitedRow
 from callboard.core.storage.wait_lists import ADMIT_LATER
@@ -32,11 +32,11 @@ class Place:
 
     def push(self, *job_ids, priority=0, queue="q", keys=(), tenant=None):
         costs = tuple(keys.items()) if isinstance(keys, dict) else ()
-        about = pack_about(KeySpec(queue, tuple(keys), tenant and tenant_of(tenant), priority, costs=costs))
+        spec = pack_key_spec(KeySpec(queue, tuple(keys), tenant and tenant_of(tenant), priority, costs=costs))
         for job_id in job_ids:
             self.now_ms += 1
-            line, place = first_wait_list(about, 0)
-            self.rows[job_id] = LimitedRow(job_id, line, self.now_ms + place, about)
+            line, place = first_wait_list(spec, 0)
+            self.rows[job_id] = LimitedRow(job_id, line, self.now_ms + place, spec)
             self.admission.waiting.join(Joined(1, self.now_ms + place, line))
         self.go_on()
 
@@ -52,21 +52,21 @@ class Place:
 
     def start(self):
         """Start all admitted jobs, and report that to the leader."""
-        holders = [row for row in self.rows.values() if row.line == ADMITTED]
+        holders = [row for row in self.rows.values() if row.list_name == ADMITTED]
         self.apply([step for row in holders if (step := self.admission.started(row, self.now_ms))])
 
     def running(self):
-        return [job_id for job_id in self.began if job_id in self.rows and self.rows[job_id].line == ADMITTED]
+        return [job_id for job_id in self.began if job_id in self.rows and self.rows[job_id].list_name == ADMITTED]
 
     def apply(self, steps):
         for step in steps:
             row = self.rows[step.row.id]
             assert row == step.row
-            self.rows[row.id] = row._replace(line=step.line, place=step.place)
-            if step.line == ADMITTED != row.line:
+            self.rows[row.id] = row._replace(list_name=step.list_name, position=step.position)
+            if step.list_name == ADMITTED != row.list_name:
                 self.began.append(row.id)
                 self.instants.append(self.now_ms)
-            if step.line == GONE:
+            if step.list_name == GONE:
                 del self.rows[row.id]
 
     def go_on(self):
@@ -74,8 +74,9 @@ class Place:
             wanted = self.admission.wants(self.now_ms, self.slots)
             steps = []
             for line, count in wanted:
-                rows = sorted((row for row in self.rows.values() if row.line == line), key=lambda row: row.place)
-                if all(step.line != line for step in steps):
+                rows = sorted((row for row in self.rows.values() if row.list_name == line),
+                              key=lambda row: row.position)
+                if all(step.list_name != line for step in steps):
                     self.admission.waiting.seen(line, count, len(rows[:count]))
                 steps += self.admission.admit(rows[:count], self.now_ms)
             self.apply(steps)
@@ -85,8 +86,8 @@ class Place:
 
     def lines(self):
         found = defaultdict(list)
-        for row in sorted(self.rows.values(), key=lambda row: row.place):
-            found[row.line].append(row.id)
+        for row in sorted(self.rows.values(), key=lambda row: row.position):
+            found[row.list_name].append(row.id)
         return dict(found)
 
 
@@ -146,11 +147,11 @@ def test_retried_job_waits_until_its_outcome_is_processed():
     place = Place(k=KeyLimit(running=2))
     place.push("a", keys=["k"])
     held = place.rows["a"]
-    place.rows["a"] = held._replace(line=ADMIT_LATER, place=place.now_ms)
+    place.rows["a"] = held._replace(list_name=ADMIT_LATER, position=place.now_ms)
     place.admission.waiting.join(Joined(1, place.now_ms, ADMIT_LATER))
     place.go_on()
     assert place.began == ["a"]
-    assert place.admission.on_change(held, S.FAILED, 0, place.now_ms).line == GONE
+    assert place.admission.on_change(held, S.FAILED, 0, place.now_ms).list_name == GONE
     place.go_on()
     assert place.began == ["a", "a"]
     place.end("a")
@@ -233,7 +234,7 @@ def test_a_small_tenant_does_not_wait_behind_a_flood():
     place.push("small1", "small2", tenant="small")
     for _ in range(12):
         place.end(next(job_id for job_id in place.began
-                       if job_id in place.rows and place.rows[job_id].line == ADMITTED))
+                       if job_id in place.rows and place.rows[job_id].list_name == ADMITTED))
     assert {"small1", "small2"} < set(place.began[:14])
 
 
@@ -244,7 +245,7 @@ def test_tenants_get_shares_by_their_weights():
         place.push(f"b{number}", tenant="b")
     for _ in range(200):
         place.end(next(job_id for job_id in place.began
-                       if job_id in place.rows and place.rows[job_id].line == ADMITTED))
+                       if job_id in place.rows and place.rows[job_id].list_name == ADMITTED))
     shares = Counter(job_id[0] for job_id in place.began[10:])
     assert 2.7 < shares["a"] / shares["b"] < 3.3
 
@@ -345,8 +346,8 @@ def test_a_new_leader_goes_on_from_what_the_store_has():
     place.push(*"abcde", keys=["k"])
     place.start()
     rows = tuple(place.rows.values())
-    view = AdmissionView(tuple(row for row in rows if row.line == ADMITTED),
-                         Counter(row.line for row in rows if row.line),
+    view = AdmissionView(tuple(row for row in rows if row.list_name == ADMITTED),
+                         Counter(row.list_name for row in rows if row.list_name),
                     (KeyRow("k", KeyLimit(2, 3, 10.0), place.admission.capacity.spent()["k"]),))
     place.admission = Admission(view)
     place.go_on()
@@ -360,8 +361,8 @@ def test_key_spec_holds_a_jobs_keys_and_tenant():
     assert keys_of("stripe") == ("stripe",)
     assert keys_of(["b", "a", "b"]) == ("a", "b")
     assert keys_of([]) is None
-    about = KeySpec("q", ("a",), Tenant("acme", 2.5), -3)
-    assert unpack_about(pack_about(about)) == about
+    spec = KeySpec("q", ("a",), Tenant("acme", 2.5), -3)
+    assert unpack_key_spec(pack_key_spec(spec)) == spec
     for wrong in (7, "", ["a"] * 11, "a*", ["a", None]):
         with pytest.raises(InvalidArgument):
             keys_of(wrong)

@@ -6,7 +6,7 @@ import pytest
 
 import callboard
 from callboard import Unique, Workflow, testing
-from callboard.core.limits.wait_lists import about_of
+from callboard.core.limits.wait_lists import spec_of
 
 ran: list[str] = []
 
@@ -125,7 +125,7 @@ def test_ticks_of_a_schedule_wait_for_their_turn():
 
 @pytest.mark.parametrize("options", [{}, {"at_most_once": True}, {"expires": 5}, {"unique": Unique("u", "started")}])
 def test_a_job_is_not_sent_ahead_if_that_would_count_as_its_start(queue, options):
-    assert about_of(queue.store.job(queue.push(op.bind("a"), **options)).gate).may_wait == (not options)
+    assert spec_of(queue.store.job(queue.push(op.bind("a"), **options)).key_spec).may_wait == (not options)
 
 
 def test_each_job_changes_the_state_once(queue):

@@ -77,7 +77,7 @@ def test_a_ready_job_says_what_is_in_its_way(code, job, where, words):
     assert words in reason.sentence
 
 
-UNROUTABLE = JOB._replace(state=JobState.DELAYED, due_ms=0, line=unroutable_list("q", "app.work"))
+UNROUTABLE = JOB._replace(state=JobState.DELAYED, due_ms=0, list_name=unroutable_list("q", "app.work"))
 
 
 @pytest.mark.parametrize(("code", "where", "words", "known"), [
@@ -106,7 +106,7 @@ NEW_KEY = mark(b"new!")
     ("known_elsewhere", NEW_KEY, (digest("app.work"), NEW_KEY), "lacks the payload key for job app.work; n1 does"),
 ])
 def test_a_job_that_a_node_could_not_open_says_who_can(code, needs, known, words):
-    job = UNROUTABLE._replace(due_ms=0, line=unroutable_list("q", "app.work", needs))
+    job = UNROUTABLE._replace(due_ms=0, list_name=unroutable_list("q", "app.work", needs))
     reason = why(job, replace(around(session()), unroutable=UnroutableJobs((), {SessionId(1): frozenset(known)})))
     assert reason.code == code
     assert words in reason.sentence

@@ -32,7 +32,7 @@ JOB = OldJob(7, "one", JobState.READY, "mail", "send", priority=3, rank=RANK, du
 TAKEN = LastRun(Token(2, 41), "n1", 3_000, 3_001)
 BEGUN = TAKEN._replace(started_ms=3_002)
 STEP, LINE = ({"state": JobState.DELAYED, "due_ms": far + PUSHED} for far in (WAITS_FROM_MS, WAIT_LISTS_FROM_MS))
-ABOUT = b"about"
+KEY_SPEC = b"about"
 
 
 def can_expire(job):
@@ -43,8 +43,8 @@ def made(**fields):
     return carried(JOB._replace(**fields), SCENE)
 
 
-def limited(line, place=0, **fields):
-    return made(limited=True, gate=OldKeySpec(line, place, ABOUT), name="~send", **fields)
+def limited(line, position=0, **fields):
+    return made(limited=True, key_spec=OldKeySpec(line, position, KEY_SPEC), name="~send", **fields)
 
 
 def running(run=BEGUN, *, life=None, **fields):
@@ -65,12 +65,12 @@ def kinds(job):
 ])
 def test_waiting_job_joins_its_wait_list_without_a_far_date(fields, spot, due_ms):
     job = made(**fields)
-    assert (job.where, job.pack.due_ms, job.pack.number, job.in_feed, job.entries) == (spot, due_ms, 7, False, [])
+    assert (job.where, job.batch.due_ms, job.batch.number, job.in_feed, job.entries) == (spot, due_ms, 7, False, [])
 
 
 def test_a_name_loses_its_tilde_and_keeps_it_for_its_seal():
-    assert [(pack.name, pack.options.sealed_name) for pack in (
-        made(name=name).pack for name in ("~send", "send", "~workflow"))] == [
+    assert [(batch.name, batch.options.sealed_name) for batch in (
+        made(name=name).batch for name in ("~send", "send", "~workflow"))] == [
         ("send", "~send"), ("send", ""), ("~workflow", "")]
 
 
@@ -80,7 +80,7 @@ def test_an_end_stays_what_it_was():
     assert done.where == End(JobState.COMPLETED, 4_000, b"r", 8_000)
     assert (done.has_life, done.in_feed, done.frees_key, can_expire(done)) == (False, False, False, False)
     flow = made(**STEP | {"state": JobState.COMPLETED}, name="~workflow", finished_ms=4_000)
-    assert (flow.pack.due_ms, flow.has_life) == (0, True), "it had no attempt"
+    assert (flow.batch.due_ms, flow.has_life) == (0, True), "it had no attempt"
     assert made(state=JobState.FAILED, life=Life(attempts=1, error=b"e", run=BEGUN)).has_life
 
 
@@ -88,7 +88,7 @@ def test_an_end_stays_what_it_was():
 def test_of_a_forgotten_job_only_its_id_stays(free):
     job = made(state=JobState.FORGOTTEN, finished_ms=4_000, cancel=free, life=Life(attempts=1, run=BEGUN),
                progress=ProgressView(0.5, "half", 3_500))
-    assert (job.where, job.pack.body, job.has_life, job.entries) == (
+    assert (job.where, job.batch.body, job.has_life, job.entries) == (
         End(JobState.FORGOTTEN, 4_000, free=free), b"", False, [])
 
 
@@ -116,10 +116,10 @@ def test_a_held_job_is_released_as_when_its_session_ends(fields, state, counts, 
 
 def test_a_lost_job_says_why_and_its_failed_hook_is_due_now():
     job = running(options=HOOK, expires_ms=NOW + 1)
-    assert (job.where, job.life.step, job.pack.due_ms, can_expire(job)) == (
+    assert (job.where, job.life.step, job.batch.due_ms, can_expire(job)) == (
         ("mail", NOW - 3_000), Step.FAILED_HOOK, NOW, False)
     assert decode_error(job.life.error).message == "node n1 was lost: the store was migrated"
-    assert running(life=Life(losses=1), expires_ms=NOW + 1).where.line == "/alone mail"
+    assert running(life=Life(losses=1), expires_ms=NOW + 1).where.list_name == "/alone mail"
     assert can_expire(running(expires_ms=NOW + 1))
 
 
@@ -138,7 +138,7 @@ def test_steps_stay_and_progress_does_unless_its_run_ends_now():
     assert kinds(running(**fields)) == ["step"]
     job = made(life=Life(run=BEGUN), **fields)
     progress, steps = job.entries
-    assert (progress_in(progress.data, progress.place, BEGUN.token), steps.data) == (fields["progress"], b"steps")
+    assert (progress_in(progress.data, progress.position, BEGUN.token), steps.data) == (fields["progress"], b"steps")
     assert (job.has_entries, progress.from_now, steps.from_now) == (True, False, False)
 
 
@@ -159,7 +159,7 @@ def test_steps_stay_and_progress_does_unless_its_run_ends_now():
 ])
 def test_job_awaiting_admission_keeps_its_position_and_holds_nothing(line, fields, spot):
     job = limited(line, 55, **fields)
-    assert (job.where, job.pack.gate, job.pack.due_ms, job.entries) == (spot, ABOUT, 0, [])
+    assert (job.where, job.batch.key_spec, job.batch.due_ms, job.entries) == (spot, KEY_SPEC, 0, [])
 
 
 @pytest.mark.parametrize(("fields", "holds"), [
@@ -170,13 +170,13 @@ def test_job_awaiting_admission_keeps_its_position_and_holds_nothing(line, field
 ])
 def test_admitted_job_holds_its_keys_unless_finished(fields, holds):
     job = limited("", **fields)
-    assert ([(put.kind, put.id, put.data) for put in job.entries], job.pack.gate) == (
-        [("holds", "one", ABOUT)] * holds, ABOUT)
+    assert ([(put.kind, put.id, put.data) for put in job.entries], job.batch.key_spec) == (
+        [("holds", "one", KEY_SPEC)] * holds, KEY_SPEC)
 
 
 def test_a_row_of_limits_that_an_earlier_job_of_the_id_left_says_nothing():
-    job = made(gate=OldKeySpec("", 0, ABOUT))
-    assert (job.pack.gate, job.entries) == (None, [])
+    job = made(key_spec=OldKeySpec("", 0, KEY_SPEC))
+    assert (job.batch.key_spec, job.entries) == (None, [])
 
 
 def test_admission_feed_keeps_only_items_of_key_holders():
@@ -198,4 +198,4 @@ def test_a_damaged_job_goes_to_the_failed_list(fields, why):
     error = decode_error(job.life.error)
     assert (job.where, error.kind, why in error.message, job.in_feed) == (
         End(JobState.FAILED, NOW), "DamagedRow", True, True)
-    assert (job.pack.id + job.pack.name + job.pack.queue).isascii()
+    assert (job.batch.id + job.batch.name + job.batch.queue).isascii()

@@ -261,49 +261,49 @@ def _fits(page: Mapping[str, bytes]) -> bool:
     return len(page) <= ARRAY_MAX
 
 
-def failed_attempts(memory: Mapping[str, bytes]) -> dict[str, list[AttemptRecord]]:
+def failed_attempts(history: Mapping[str, bytes]) -> dict[str, list[AttemptRecord]]:
     """Return the failed attempts of each step, oldest first. Raises CodecError."""
     found: dict[str, list[AttemptRecord]] = {}
-    for entry, data in memory.items():
+    for entry, data in history.items():
         if data and entry.startswith(ATTEMPT):
             found.setdefault(_name_in(entry, ATTEMPT), []).append(attempt_in(data))
     return found
 
 
-def steps_and_waits(memory: Mapping[str, bytes]) -> list[StepRecord]:
+def steps_and_waits(history: Mapping[str, bytes]) -> list[StepRecord]:
     """Return a job's steps and waits in the order in which it reached them. Raises CodecError."""
     found: list[StepRecord] = []
-    failures = failed_attempts(memory)
-    attempts = {_name_in(name, TRIES): numbers_of(data)[0] for name, data in memory.items()
+    failures = failed_attempts(history)
+    attempts = {_name_in(name, TRIES): numbers_of(data)[0] for name, data in history.items()
                 if data and name.startswith(TRIES)}
     attempts |= {name: max(records[-1].number, attempts.get(name, 0)) for name, records in failures.items()}
-    for name, data in memory.items():
+    for name, data in history.items():
         if name.startswith(ATTEMPT):
             for last in failures.pop(step := _name_in(name, ATTEMPT), [])[-1:]:
                 found.append(StepRecord("step", step, Begun(last.ended_ms), done=False, attempts=last.number,
                                         error=last.error[:2] if last.error else None, is_unfinished=True))
         elif name.startswith(OURS):
-            found += _own_entry(memory, name, data) if data else []  # an empty entry was dropped
-        elif _kind_of(memory, name) == "step":
-            at = memory.get(DONE_AT + name)
+            found += _own_entry(history, name, data) if data else []  # an empty entry was dropped
+        elif _kind_of(history, name) == "step":
+            at = history.get(DONE_AT + name)
             found.append(StepRecord("step", name, Begun(attempt_in(at).ended_ms if at else 0), done=True,
                                     attempts=attempts.get(name, 0)))
     settled = {step.name for step in found if not step.is_unfinished}
     return [step for step in found if not step.is_unfinished or step.name not in settled]
 
 
-def _own_entry(memory: Mapping[str, bytes], entry: str, data: bytes) -> list[StepRecord]:
+def _own_entry(history: Mapping[str, bytes], entry: str, data: bytes) -> list[StepRecord]:
     if prefix := next((one for one in PRIMITIVES if entry.startswith(one)), None):
         name = entry.removeprefix(prefix)
-        done = prefix in (CHILD, FIRST, TAKE) and bool(memory.get(name))
-        winner = _winner_in(memory[name]) if done and prefix == FIRST else None if memory.get(MISSED + name) else ""
+        done = prefix in (CHILD, FIRST, TAKE) and bool(history.get(name))
+        winner = _winner_in(history[name]) if done and prefix == FIRST else None if history.get(MISSED + name) else ""
         return [StepRecord(PRIMITIVES[prefix], name, begun_of(data), done=done, winner=winner)]
     if entry.startswith(FAILED):
         name = _name_in(entry, FAILED)
-        return [StepRecord(_kind_of(memory, name), name, Begun(0), done=False, error=_error_in(data))]
+        return [StepRecord(_kind_of(history, name), name, Begun(0), done=False, error=_error_in(data))]
     if entry.startswith(TRIES):
         name, (attempts, due_ms, error, _) = _name_in(entry, TRIES), tries_of(data)
-        if name not in memory and not memory.get(FAILED + entry.removeprefix(TRIES)):
+        if name not in history and not history.get(FAILED + entry.removeprefix(TRIES)):
             return [StepRecord("step", name, Begun(0, due_ms), done=False, attempts=attempts, error=error)]
     return []
 
@@ -313,8 +313,8 @@ def _name_in(entry: str, prefix: str) -> str:
     return entry.removeprefix(prefix).partition(" ")[2]
 
 
-def _kind_of(memory: Mapping[str, bytes], name: str) -> str:
-    return next((PRIMITIVES[prefix] for prefix in (CHILD, FIRST, TAKE) if prefix + name in memory), "step")
+def _kind_of(history: Mapping[str, bytes], name: str) -> str:
+    return next((PRIMITIVES[prefix] for prefix in (CHILD, FIRST, TAKE) if prefix + name in history), "step")
 
 
 def _winner_in(data: bytes) -> str | None:

@@ -1,4 +1,4 @@
-"""A job's memory: the stored results of its steps, read when the first step begins and written as each finishes."""
+"""A job's history: the stored results of its steps, read when the first step begins and written as each finishes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from callboard.backends.executors.ports import providers
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
 from callboard.core.durable.history import History
-from callboard.core.durable.memory import (
+from callboard.core.durable.history_format import (
     Begun,
     is_result,
     last_calls,
@@ -27,7 +27,7 @@ from callboard.core.execution.run_entries import (
     RETURNED,
     SAGA_CHECK_MS,
     TOPIC,
-    memory_in,
+    history_in,
     page_id,
     put_saga,
     put_steps,
@@ -114,15 +114,15 @@ class PageWrite(NamedTuple):
     has_pieces: bool
 
 
-class StepMemory(History):
-    """One run's view of the job's memory. Thread-safe.
+class StepHistory(History):
+    """One run's view of the job's history. Thread-safe.
 
-    The memory is stored in pages, so writes are serialised and each one carries all new entries.
+    The history is stored in pages, so writes are serialised and each one carries all new entries.
 
     Attributes:
         starts_empty: True if nothing is stored for the job, so that a read would only tell the time.
-        read_ms: The store's time when the memory was read.
-        boxes: The mailboxes for the job's events: its own, its ancestors' (topmost first), and its workflow's.
+        read_ms: The store's time when the history was read.
+        mailbox_ids: The mailboxes for the job's events: its own, its ancestors' (topmost first), and its workflow's.
         awaits_version: The version of the entry that lists what the job waits for.
         is_saga: True if the leader has to act should the job not complete.
         has_predecessor: True if an earlier job with this id is still being undone. No steps are stored meanwhile.
@@ -136,7 +136,7 @@ class StepMemory(History):
     """
 
     def __init__(self, job_id: str, token: Token) -> None:
-        """Set up the memory without reading the store."""
+        """Set up the history without reading the store."""
         self._job_id = job_id
         self.run = job_id, token
         self._unwatched = Change(expects=[Expect(STEP, watched_id(job_id), ABSENT)])
@@ -150,7 +150,7 @@ class StepMemory(History):
         self._new: dict[str, bytes] = {}
         self._with: list[Put | Drop | Move] = []
         self._refused: dict[str, QueueError] = {}
-        self.boxes = list(dict.fromkeys([job_id, flow_of(job_id)]))
+        self.mailbox_ids = list(dict.fromkeys([job_id, flow_of(job_id)]))
         self.starts_empty = self.is_read = self.is_saga = self._saw_old_node = False
         self.has_predecessor = False
         self.ends_refusal = True
@@ -163,7 +163,7 @@ class StepMemory(History):
         self._stores: dict[int, JobStore] = {}  # by process: to look the store up costs a quarter of a step
 
     def read(self, store: JobStore | None = None) -> None:
-        """Load the memory, once. Raises StaleToken and store errors."""
+        """Load the history, once. Raises StaleToken and store errors."""
         if self.is_read:
             return
         from callboard.core.durable.children import parent_of  # noqa: PLC0415 - most children run no steps
@@ -180,14 +180,14 @@ class StepMemory(History):
                 self.awaits_version = awaits[0].version if awaits else ABSENT
                 self.refusal = describe_compensated(job_id) if len(data) > len(self.stream_head) else ""
                 if (link := parent_of(store, job_id)) is not None:
-                    self.boxes[1:] = [*link.boxes, flow_of(job_id)]
+                    self.mailbox_ids[1:] = [*link.mailbox_ids, flow_of(job_id)]
                 if saga and saga[0].version == refused:
                     raise StaleToken(f"job {job_id} has been reassigned")
                 refused = saga[0].version if saga else ABSENT
                 self.is_read = not saga or bool(self.refusal) or self._join(store, saga[0])
 
     def read_if_empty(self) -> bool:
-        """Load the memory if that takes no store call. Return True if it did."""
+        """Load the history if that takes no store call. Return True if it did."""
         if not (self.is_unread_and_empty and (times := _recent_time()) and self._read_lock.acquire(blocking=False)):
             return False
         try:
@@ -223,7 +223,7 @@ class StepMemory(History):
         job_id = self._job_id
         asks: list[Ask] = [InList(STEP, job_id), ByIds(AWAITS, [job_id]), ByIds(SAGA, [job_id]),
                            ByIds(DATA, [undone_id(job_id), stream_id(job_id)]),
-                           InList(EVENT, self.boxes[0], _FIRST_EVENTS)]
+                           InList(EVENT, self.mailbox_ids[0], _FIRST_EVENTS)]
         if self.starts_empty and (times := _recent_time(store)):
             self.read_ms, self._read_ns = times
             return [()] * len(asks)
@@ -240,7 +240,7 @@ class StepMemory(History):
                         self.add(name, data, timed=True)
 
     def _take_pages(self, entries: Sequence[KvEntry]) -> None:
-        self._pages = memory_in(self._job_id, entries)
+        self._pages = history_in(self._job_id, entries)
         last = page_id(self._job_id, len(self._pages) - 1)
         self._version = next((entry.version for entry in entries if entry.id == last), ABSENT)
 
@@ -448,19 +448,19 @@ class StepMemory(History):
             return [name for name in (*self._new, *self._refused) if is_result(name)]
 
 
-def read_store_time(_memories: Sequence[StepMemory]) -> None:
-    """Read the store's time, which is all that empty memories need."""
+def read_store_time(_histories: Sequence[StepHistory]) -> None:
+    """Read the store's time, which is all that empty histories need."""
     if _recent_time(store := store_of_jobs()) is None:
         _last_call[:] = [(store, store.read_entries([]).now_ms, boot_ns())]
 
 
-def write_together(memories: Sequence[StepMemory]) -> None:
+def write_together(histories: Sequence[StepHistory]) -> None:
     """Store the new entries of several jobs in one transaction, as far as `begin_write` allows. Raises store errors."""
     store = store_of_jobs()
     with ExitStack() as locks:
-        writes = {memory: write for memory in memories if (write := memory.begin_write(locks)) is not None}
+        writes = {history: write for history in histories if (write := history.begin_write(locks)) is not None}
         if changes := [write.changes for write in writes.values()]:
             written = store.apply_changes([change for pair in changes for change in pair], durable=True)
             _last_call[:] = [(store, written.now_ms, boot_ns())]
-            for (memory, write), part in zip(writes.items(), split_written(written, changes), strict=True):
-                memory.end_write(write, part)
+            for (history, write), part in zip(writes.items(), split_written(written, changes), strict=True):
+                history.end_write(write, part)
