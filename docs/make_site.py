@@ -25,6 +25,8 @@ CODE_OR_LINK = re.compile(r"^```.*?^```|`[^`\n]*`|\[(?P<text>[^][]*)\]\((?!\w+:)
                           re.DOTALL | re.MULTILINE)
 INDEX_ROW = re.compile(r"^\| \[([^]]+)\]\((\S+\.md)\) \| (.*) \|$", re.MULTILINE)
 API_ROW = re.compile(r"^\| ([^|`]+) \| (`.*) \|$", re.MULTILINE)
+PARTS = {"callboard.Queue": ("pushes", "messages", "control", "results", "views", "__init__"),
+         "callboard.Client": ("base", "pushes", "commands", "monitoring", "nodes", "__init__")}
 NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n"
 
 
@@ -125,6 +127,20 @@ def api_path(subject: str) -> str:
     return "api/" + re.sub(r"\W+", "-", subject.lower()) + ".md"
 
 
+def directive(name: str) -> str:
+    """Return what makes mkdocstrings show a name. A class that is split by subject shows the methods of its parts."""
+    if name not in PARTS:
+        return f"\n::: {name}\n"
+    kind = name.rpartition(".")[2]
+    classes = [node for part in PARTS[name]
+               for node in ast.parse(read(ROOT / "bootstrap" / kind.lower() / f"{part}.py")).body
+               if isinstance(node, ast.ClassDef) and node.name.startswith(kind)]
+    found = re.findall(r"(?m)^    (?:async )?def ([a-z]\w*)|^ +self\.([a-z]\w*) = ",
+                       "\n".join(map(ast.unparse, classes)))
+    options = {"inherited_members": True, "members": list(dict.fromkeys(map("".join, found)))}
+    return f"\n::: {name}\n    options: {json.dumps(options)}\n"
+
+
 def api_pages(overview: str, by_subject: dict[str, list[str]]) -> dict[str, bytes]:
     """Return a page for each subject, and api.md with links to them."""
 
@@ -132,7 +148,7 @@ def api_pages(overview: str, by_subject: dict[str, list[str]]) -> dict[str, byte
         names = re.sub(r"`(?!callboard\.)([\w.]+)`", r"[`\1`][callboard.\1]", row[2])
         return f"| [{row[1]}]({api_path(row[1])}) | {names} |"
 
-    pages = {api_path(subject): f"# API: {subject}\n" + "".join(f"\n::: {name}\n" for name in names)
+    pages = {api_path(subject): f"# API: {subject}\n" + "".join(map(directive, names))
              for subject, names in by_subject.items()}
     pages["api.md"] = API_ROW.sub(link, overview)
     return {name: text.encode() for name, text in pages.items()}

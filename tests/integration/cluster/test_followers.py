@@ -66,7 +66,7 @@ def two_nodes(client, folder, *flags):
 
 @pytest.mark.parametrize("url", ["postgresql", "pgbouncer", "mariadb", "redis"], indirect=True)
 def test_status_events_and_job_names_need_no_broadcast(client, tmp_path, monkeypatch):
-    monkeypatch.setattr("callboard.client.STATUS_S", WAIT_S)
+    monkeypatch.setattr("callboard.client.nodes.STATUS_S", WAIT_S)
     monkeypatch.setattr("callboard.control.event_stream.ANSWER_S", WAIT_S)
     monkeypatch.setattr("callboard.control.broadcast_client.ASK_S", WAIT_S)
     with two_nodes(client, tmp_path, *PATIENT):

@@ -253,8 +253,9 @@ def test_a_single_push_has_its_own_options_whatever_the_last_one_had(queue):
 
 def test_pushes_with_changing_keys_reuse_a_bounded_number_of_templates(queue, monkeypatch):
     made = []
-    monkeypatch.setattr("callboard.queue._TEMPLATES_MAX", 3)
-    monkeypatch.setattr("callboard.queue.template_of", lambda *of: made.append(of[1]["limit"]) or template_of(*of))
+    monkeypatch.setattr("callboard.queue.pushes._TEMPLATES_MAX", 3)
+    monkeypatch.setattr("callboard.queue.pushes.template_of",
+                        lambda *of: made.append(of[1]["limit"]) or template_of(*of))
     for key in "ababcdb":
         queue.push(packed.bind(), limit=key)
     assert "".join(made) == "abcdb"

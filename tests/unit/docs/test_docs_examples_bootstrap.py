@@ -19,6 +19,8 @@ from callboard.core.definitions.hooks import Hooks, hooks
 from callboard.core.registry import Registry, registry
 
 MODULES = ("client", "connections", "distributed.cluster", "failed", "healthcheck", "jobs", "queue", "scheduler",
+           "client.commands", "client.monitoring", "client.pushes",
+           "queue.control", "queue.messages", "queue.pushes", "queue.results", "queue.views",
            "testing.assertions", "testing.clock", "testing.queues", "workflows",
            "core.context", "core.definitions.hooks", "core.definitions.options", "core.job")
 EXAMPLES = {found.name: found for module in MODULES

@@ -1,0 +1,436 @@
+"""The methods of `Client` that change a cluster's settings and jobs."""
+
+from __future__ import annotations
+
+import warnings
+from contextlib import suppress
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import structs
+
+from callboard.client.nodes import ClientNodes
+from callboard.control.commands import AdminCommands, carry_out, this_user
+from callboard.core.checks import name_of, seconds, whole
+from callboard.core.cluster.command_check import BY_MAX
+from callboard.core.errors import InvalidArgument, NotFound, QueueError
+from callboard.core.execution.runs import SLOTS_MAX
+from callboard.core.execution.slots import shares
+from callboard.core.messages import (
+    AskStatus,
+    CancelJob,
+    Done,
+    DrainNode,
+    Message,
+    PauseSchedule,
+    PurgeQueue,
+    PurgeTenant,
+    RunSchedule,
+    Scale,
+    SetHours,
+    SetKeyLimit,
+    SetLimits,
+    SetPaused,
+    SetRetention,
+    StopKey,
+)
+from callboard.core.records import CancelResult
+from callboard.core.scheduling import opening_hours
+from callboard.core.storage.retention import STORE, RetentionRule
+from callboard.core.storage.stored_retention import read_settings
+from callboard.core.text.printable import printable
+from callboard.failed import FailedList
+from callboard.pushes.job_template import new_job_id
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from datetime import timedelta
+
+    from callboard.core.erasure.report import EraseReport
+    from callboard.core.records import KeyStop
+    from callboard.core.scheduling.opening_hours import Opening
+
+NODES_MAX: Final = 1_000
+
+
+class ClientCommands(ClientNodes):
+    """Admin commands."""
+
+    _commands: AdminCommands
+    _by: str
+
+    def run_entry(self, name: str, *, by: str = "") -> str:
+        """Enqueue the job of a cron entry now, without changing its schedule.
+
+        Args:
+            name: The entry's name.
+            by: The command's author. Defaults to the client's `by`.
+
+        Returns:
+            The new job's id or, if another job holds the entry's unique key, that job's id.
+
+        Raises:
+            NotFound: The entry does not exist or can't be read.
+        """
+        job_id = new_job_id()
+        return self.order(RunSchedule(name, job_id), by=by).holder or job_id
+
+    def pause_entry(self, name: str, *, by: str = "") -> None:
+        """Pause a cron entry. Ticks that come due during the pause never fire.
+
+        The entry stays paused when its program writes it again. Raises as `run_entry`.
+
+        Args:
+            name: The entry's name.
+            by: The command's author. Defaults to the client's `by`.
+        """
+        self.order(PauseSchedule(name), by=by)
+
+    def resume_entry(self, name: str, *, by: str = "") -> None:
+        """Resume a paused cron entry from its next tick. Raises as `run_entry`.
+
+        Args:
+            name: The entry's name.
+            by: The command's author. Defaults to the client's `by`.
+        """
+        self.order(PauseSchedule(name, paused=False), by=by)
+
+    def order(self, order: Message, *, by: str = "", told: Callable[[int], None] | None = None) -> Done:
+        """Run an admin command. It is durable when this returns.
+
+        Methods such as `pause` and `scale` are shortcuts for this one. A live node, if there is one, logs each command
+        as the event `order.given`.
+
+        Args:
+            order: A command from `callboard.messages`: SetPaused, Scale, DrainNode, CancelJob, PurgeQueue, SetLimits,
+                RetryFailed, RetryAllFailed, ForgetFailed, PruneFinished, RemoveSchedule, RunSchedule, PauseSchedule,
+                SetKeyLimit, SetHours, SetRetention, StopKey, PurgeTenant or AdoptCluster.
+            by: The command's author, such as the user of a web page. Defaults to the client's `by`.
+            told: A progress callback for commands on many jobs. It gets the number of jobs done since its last call.
+
+        Returns:
+            The reply. For commands on many jobs, its `count` is the number affected.
+
+        Raises:
+            InvalidArgument: The message is not an admin command, or a value is out of range.
+            QueueError: The store refused the command or can't be reached. The subclass gives the reason.
+        """
+        by = by or self._by
+        if isinstance(order, StopKey) and order.stopped:
+            order = structs.replace(order, by=printable(by or this_user())[:BY_MAX])
+        if (tested := self._tested) is not None:  # a test's queue has no nodes to notify or wait for
+            return carry_out(tested.store, order, told, by=by)
+        return self._commands.give(order, by, told)
+
+    def scale(self, queue: str, slots: int | None, node: str | None = None) -> None:
+        """Set a queue's concurrency per node.
+
+        Args:
+            queue: The queue's name.
+            slots: Jobs that a node runs at once, 0 to 1,000. None removes the override for `node` or, without `node`,
+                all overrides for the queue, so that nodes use their own settings again.
+            node: A node's name. Defaults to every node, including those that join later.
+
+        Raises:
+            InvalidArgument: A name is invalid, or `slots` is out of range.
+
+        Example:
+            >>> client.scale("emails", 20)
+        """
+        self.order(Scale(queue, slots, node))
+
+    def scale_total(self, queue: str, total: int) -> dict[str, int]:
+        """Divide slots among the live nodes that serve a queue and are not draining.
+
+        Each node is scaled by name. A node that joins later gets no share until you call this again.
+
+        Args:
+            queue: The queue's name.
+            total: Jobs that run at once on these nodes together.
+
+        Returns:
+            The slots of each node, by its name.
+
+        Raises:
+            NotFound: No live node serves the queue.
+            InvalidArgument: `total` is negative, or a node's share exceeds 1,000.
+        """
+        whole(total, "slots", 0, SLOTS_MAX * NODES_MAX)
+        serving = [view.info.node for view in self.store.sessions() if not view.draining
+                   and any(share.queue == queue for pool in view.pools for share in pool.report.queues)]
+        if not serving:
+            raise NotFound(f"no live node serves queue {queue!r}: there is nobody to divide {total} slots among")
+        overrides = shares(total, serving)
+        for node, slots in overrides.items():
+            self.scale(queue, slots, node)
+        return overrides
+
+    def pause(self, queue: str) -> None:
+        """Pause a queue: no further job starts, and running jobs continue.
+
+        Args:
+            queue: The queue's name.
+
+        Example:
+            >>> client.pause("emails")
+            >>> client.status().paused
+            ('emails',)
+        """
+        self.order(SetPaused(queue, paused=True))
+
+    def resume(self, queue: str) -> None:
+        """Resume a paused queue.
+
+        Args:
+            queue: The queue's name.
+        """
+        self.order(SetPaused(queue, paused=False))
+
+    def limit(self, queue: str, *, max_depth: int | None = None, aging: float | timedelta | None = None) -> None:
+        """Set a queue's maximum depth (backpressure) and priority aging.
+
+        Each call replaces both values. The queue's opening hours stay.
+
+        Args:
+            queue: The queue's name.
+            max_depth: The limit on delayed and ready jobs. A push beyond it raises `QueueFull`. None sets no limit.
+            aging: Seconds or a timedelta after which a waiting job counts as one priority higher. None turns aging off.
+
+        Raises:
+            InvalidArgument: A value is out of range.
+
+        Example:
+            >>> client.limit("emails", max_depth=10_000)
+        """
+        self.order(SetLimits(queue, max_depth, None if aging is None else seconds(aging, "aging", above_zero=True)))
+
+    def limit_hours(self, queue: str, open: str | None, *, zone: str | None = None) -> None:  # noqa: A002 - as --open
+        """Assign a queue's jobs only within opening hours. Jobs that are running at closing time continue.
+
+        Args:
+            queue: The queue's name.
+            open: Daily windows, such as `"22:00-06:00"` or `"9-12, 14-17"`. None or `"always"` removes them. Without am
+                or pm, hours are on a 24-hour clock: `"9-5"` is 09:00-05:00, with a warning.
+            zone: An IANA time zone. Defaults to UTC.
+
+        Raises:
+            InvalidArgument: The hours or the zone can't be parsed, or a zone is given without hours.
+        """
+        found = opening_hours.asked_for(open, zone)
+        for doubt in opening_hours.ambiguities(open) if open and found else ():
+            warnings.warn(doubt, stacklevel=2)
+        self.order(SetHours(queue) if found is None else SetHours(queue, found.text, found.zone))
+        with suppress(QueueError):  # the hours still take effect, a moment later
+            owner = self.store.fence().owner  # once the leader replies, it has ended direct dispatch for the queue
+            self._ask_each([view for view in self.store.sessions() if view.info.boot_id == owner], AskStatus())
+
+    def hours(self, queue: str) -> Opening | None:
+        """Return a queue's opening hours and whether and until when it is closed, or None if it has no hours.
+
+        Args:
+            queue: The queue's name.
+        """
+        return opening_hours.openings(self.store, [name_of(queue, "queue")]).get(queue)
+
+    def set_retention(  # noqa: PLR0913 - one for each value
+        self, queue: str | None = None, *, completed: float | timedelta | None = None, completed_max: int | None = None,
+        completed_min_age: float | timedelta | None = None, failed: float | timedelta | None = None,
+        failed_max: int | None = None, ids: float | timedelta | None = None, state: float | timedelta | None = None,
+        key: str | None = None, reset: bool = False,
+    ) -> None:
+        """Set how long ended jobs and entity states are kept. Values that are not given stay as they are.
+
+        Ages are seconds or a timedelta, from a second to ten years. They also apply to what is already stored. It warns
+        if a node of 1.0.0 runs, which prunes by the defaults while it leads.
+
+        Args:
+            queue: The queue whose jobs it applies to. They are then counted apart. Defaults to the whole store.
+            completed: The age at which completed and cancelled jobs are removed, unless `result_ttl` keeps them.
+            completed_max: Their maximum number.
+            completed_min_age: The age below which they stay, whatever their number.
+            failed: The age at which failed jobs are removed.
+            failed_max: Their maximum number.
+            ids: The time for which an ended job's id is remembered, so that a repeated push makes no second job.
+            state: The time without a change after which an entity's state is removed.
+            key: The serial key, or key prefix such as `"cart:*"`, that `state` applies to. Defaults to all keys.
+            reset: Return the values that are not given to the store's, or to the defaults.
+
+        Raises:
+            InvalidArgument: A value is out of range, `ids` or `state` is given with a queue, or 200 rules exist.
+
+        Example:
+            >>> client.set_retention("payments", completed=90 * 86_400, completed_max=1_000_000)
+            >>> client.retention("payments").completed_max
+            1000000
+        """
+        ages = {"completed": completed, "completed_min_age": completed_min_age, "failed": failed, "ids": ids,
+                "state": state}
+        given: dict[str, Any] = {"completed_max": completed_max, "failed_max": failed_max,
+                                 **{f"{name}_s": seconds(age, name) for name, age in ages.items() if age is not None}}
+        rule = RetentionRule() if reset else read_settings(self.store).rule(queue, key)
+        rule = rule._replace(**{name: value for name, value in given.items() if value is not None})
+        self.order(SetRetention(queue, key, *rule))
+        if old := [view.info.node for view in self.store.sessions() if view.info.version.startswith(("0.", "1.0."))]:
+            warnings.warn(f"node {old[0]} is older than 1.1.0: while it leads, it prunes by the default retention, "
+                          "and deletes jobs that a longer one would keep; upgrade it", stacklevel=2)
+
+    def retention(self, queue: str | None = None) -> RetentionRule:
+        """Return the retention that is in force, with inherited and default values.
+
+        Args:
+            queue: The queue's name. Defaults to the store, whose retention applies to queues without their own.
+        """
+        return read_settings(self.store).in_force(self.store.characteristics.name,
+                                                  STORE if queue is None else name_of(queue, "queue"))
+
+    def limit_key(self, key: str, *, running: int | None = None, rate: int | None = None,
+                  per: float | timedelta = 1.0) -> None:
+        """Set the cluster-wide concurrency limit and rate limit for jobs with `limit=key`.
+
+        Without `running` and `rate`, the key's limits are removed. A key with no limits runs one job at a time.
+
+        Args:
+            key: A key, or a prefix that ends in `*`: `account:*` applies to each account separately.
+            running: Jobs that may run at once, or their total cost.
+            rate: Jobs that may start within `per`, or their total cost.
+            per: The rate limit's period, in seconds or as a timedelta. Defaults to one second.
+
+        Raises:
+            InvalidArgument: The key is invalid, or a value is out of range.
+
+        Example:
+            >>> client.limit_key("account:*", running=2)
+            >>> client.limit_key("mail-api", rate=100, per=60)
+        """
+        self.order(SetKeyLimit(key, running, rate, seconds(per, "per", above_zero=True)))
+
+    def stop_key(self, key: str, *, until: float | timedelta | datetime | None = None, reason: str = "",
+                 replace: bool = False) -> None:
+        """Keep jobs with `limit=key` from starting, in all queues. Running jobs continue, and the key's limits stay.
+
+        This replaces an earlier stop of the same key, unless that ends later: then it stays, and the logger
+        `callboard.orders` warns. The call waits up to five seconds for nodes to release prefetched jobs.
+
+        Args:
+            key: A key, or a prefix that ends in `*`: `account:*` stops every account.
+            until: The end of the stop, within ten years: seconds or a timedelta from now, or an aware datetime. By
+                default it lasts until `start_key`.
+            reason: Up to 200 characters, shown with the stop. Not encrypted.
+            replace: Also replace a stop that ends later or never.
+
+        Raises:
+            InvalidArgument: The key is invalid, or `until` is in the past or has no time zone.
+
+        Example:
+            >>> client.stop_key("mail-api", until=600, reason="maintenance")
+            >>> client.stopped_keys()["mail-api"].reason
+            'maintenance'
+        """
+        if isinstance(until, datetime):
+            if until.utcoffset() is None:
+                raise InvalidArgument(f"until must have a time zone, unlike {until.isoformat(' ')}")
+            until_ms = round(until.timestamp() * 1000)
+        elif until is not None:
+            until_ms = round(seconds(until, "until", above_zero=True) * 1000) + self.store.store_now_ms()
+        else:
+            until_ms = None
+        self.order(StopKey(key, until_ms=until_ms, reason=reason, replace=replace))
+
+    def start_key(self, key: str) -> bool:
+        """End a stop set by `stop_key`. A stop of a prefix that covers the key still applies.
+
+        Args:
+            key: The key or prefix, as given to `stop_key`.
+
+        Returns:
+            True if there was such a stop.
+        """
+        return bool(self.order(StopKey(key, stopped=False)).count)
+
+    def stopped_keys(self) -> dict[str, KeyStop]:
+        """Return the stopped keys and key prefixes, each with `until_ms`, `reason`, `by` and `since_ms`."""
+        from callboard.core.limits.stored_stops import stopped  # noqa: PLC0415 - keeps a producer's import fast
+
+        return stopped(self.store)
+
+    def cancel(self, job_id: str) -> CancelResult:
+        """Cancel a waiting job, or ask its node to stop a running one.
+
+        Args:
+            job_id: The id that the push returned.
+
+        Returns:
+            `CancelResult.CANCELLED`, `REQUESTED` or `TOO_LATE`, as for `Queue.cancel`.
+
+        Raises:
+            NotFound: No job has this id.
+        """
+        return CancelResult(self.order(CancelJob(job_id)).count)
+
+    def purge(self, queue: str, *, told: Callable[[int], None] | None = None, tenant: str | None = None) -> int:
+        """Delete a queue's waiting jobs. Running jobs and compensations continue.
+
+        Sleeping, debounced and prefetched jobs are deleted too. The call waits up to five seconds for nodes. The logger
+        `callboard.orders` warns of jobs that it could not reach.
+
+        Args:
+            queue: The queue's name.
+            told: A progress callback, as for `order`.
+            tenant: Delete only this tenant's jobs.
+
+        Returns:
+            The number of jobs deleted.
+
+        Example:
+            >>> job_id = client.push(send_receipt.bind(17), queue="emails")
+            >>> client.purge("emails")
+            1
+        """
+        return self.order(PurgeQueue(queue) if tenant is None else PurgeTenant(queue, tenant), told=told).count
+
+    def erase(self, *, tenant: str | None = None, tag: str | None = None, serial: str | None = None,
+              jobs: Sequence[str] = (), keys: Sequence[str] = (), timeout: float | timedelta = 30.0,
+              dry_run: bool = False) -> EraseReport:
+        """Delete all data of one customer, given by exactly one of `tenant`, `tag` and `serial`.
+
+        Jobs go in every state, with their children, compensations, steps, streams, events, states and files. Live jobs
+        are cancelled, and their compensations do not run. It reads all jobs. After an error, call it again.
+
+        Args:
+            tenant: A tenant's name.
+            tag: A tag. Case counts, as in the other two.
+            serial: A serial key.
+            jobs: The ids of further jobs or workflows to erase.
+            keys: Further keys whose state, limits and statistics to erase.
+            timeout: Seconds to wait for running jobs to stop. Defaults to 30.
+            dry_run: Only report what would be removed.
+
+        Returns:
+            What was removed, and what was left. The erasure is complete if `pending` is empty.
+
+        Raises:
+            UsageError: An argument is invalid, or there are result files and `CALLBOARD_RESULTS` is not set.
+
+        Example:
+            >>> job_id = client.push(send_receipt.bind(17), tags=["customer:7"])
+            >>> client.erase(tag="customer:7").jobs
+            {'ready': 1}
+        """
+        from callboard.control import erasure  # noqa: PLC0415 - keeps a producer's import fast
+
+        return erasure.erase(self.store, erasure.customer_of(tenant, tag, serial, jobs, keys), self._by or this_user(),
+                             seconds(timeout, "timeout"), dry_run=dry_run)
+
+    def drain(self, node: str, *, draining: bool = True) -> None:
+        """Stop assigning jobs to a node. This also applies to a node that restarts under the same name.
+
+        Args:
+            node: The node's name.
+            draining: False resumes assigning.
+        """
+        self.order(DrainNode(node, draining))
+
+    @property
+    def failed(self) -> FailedList:
+        """The failed jobs (dead-letter queue) of all queues: `list`, `retry`, `retry_all`, `forget`, `flush`."""
+        return FailedList(self.store, None, self.order)

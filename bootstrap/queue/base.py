@@ -1,0 +1,75 @@
+"""What the parts of `Queue` share."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from functools import partial
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast, runtime_checkable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+    from contextlib import AbstractContextManager
+
+    from callboard.backends.store.sql import SqlStore
+    from callboard.backends.store_threads import StoreThreads
+    from callboard.core.messages import Done, Message
+    from callboard.core.monitoring.job_filter import JobFilter
+    from callboard.core.ports import JobStore
+    from callboard.core.records import NewJob, PushReceipt
+
+T = TypeVar("T")
+
+
+@runtime_checkable
+class JoiningStore(Protocol):
+    """A store that can push in a transaction of the caller's own."""
+
+    def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
+        """Push jobs that take effect when the connection commits."""
+        ...
+
+
+class QueueBase:
+    """A queue's store, and the ways to call it."""
+
+    store: JobStore
+    url: str
+    name: str
+    _whole: bool
+    _order: Callable[[JobStore, str, Message], Done]
+
+    def _filter(self, conditions: Mapping[str, Any]) -> JobFilter:
+        from callboard.core.monitoring.job_filter import filter_of  # noqa: PLC0415 - keeps a producer's import fast
+
+        if conditions.get("queue") is None and not self._whole:
+            conditions = {**conditions, "queue": self.name}
+        return filter_of(conditions, self.store.store_now_ms)
+
+    def _reading_within(self, connection: object) -> AbstractContextManager[None]:
+        """Return a block whose store reads never wait for the caller's transaction to free its server connection."""
+        if connection is None or getattr(self.store, "is_stand_in", False) or not isinstance(self.store, JoiningStore):
+            return nullcontext()
+        return cast("SqlStore", self.store).reading_within(connection)
+
+    def _clock(self, connection: object) -> Callable[[], int]:
+        """Return the function that reads the store's time for a push."""
+        return self.store.store_now_ms if connection is None else partial(self._now_ms_within, connection)
+
+    def _now_ms_within(self, connection: object) -> int:
+        with self._reading_within(connection):
+            return self.store.store_now_ms()
+
+    def _threads(self) -> StoreThreads:
+        """Return the threads that run store calls for asyncio."""
+        # Imported late: async callers have asyncio loaded, but it would cost all others a fifth of their start.
+        from callboard.backends.store_threads import threads_of  # noqa: PLC0415
+
+        return threads_of(self.store)
+
+    async def _beside(self, connection: object, push: Callable[[object], T]) -> T:
+        """Push in a thread; within the transaction of a connection that belongs to this loop, if there is one."""
+        if connection is None:
+            return await self._threads().run(lambda: push(None))
+        from callboard.backends.store.sql.async_push import within  # noqa: PLC0415 - as above
+
+        return await within(connection, push, self._threads())

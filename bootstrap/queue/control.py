@@ -1,0 +1,197 @@
+"""The methods of `Queue` that stop or restart jobs."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, Unpack
+
+from callboard.core.checks import lookup_id
+from callboard.core.messages import CancelJob
+from callboard.core.records import CancelResult
+from callboard.queue.base import QueueBase
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.bulk import BulkAction, BulkReport
+    from callboard.core.monitoring.job_filter import Conditions
+
+
+class QueueControl(QueueBase):
+    """Cancels, reruns and forks."""
+
+    def cancel(self, job_id: str) -> CancelResult:
+        """Cancel a job or a workflow. One that waits or sleeps never runs again; one that runs is stopped by its node.
+
+        A refused job stays failed, and is undone now.
+        It is durable when this returns, and never part of a transaction of yours.
+
+        Args:
+            job_id: The id that the push returned.
+
+        Returns:
+            `CancelResult.CANCELLED` if it was not running, `REQUESTED` if its node is stopping it, or `TOO_LATE` if it
+            had ended. Compare with these: `CANCELLED` is 0, so it counts as false.
+
+        Raises:
+            NotFound: No job has this id.
+            StoreUnavailable: The store can't be reached.
+
+        Example:
+            >>> queue.cancel(queue.later(3600, send_receipt.bind(17))).name
+            'CANCELLED'
+        """
+        return CancelResult(self._order(self.store, self.url, CancelJob(job_id)).count)
+
+    async def acancel(self, job_id: str) -> CancelResult:
+        """Cancel a job or a workflow without blocking the event loop. Returns and raises as `cancel`.
+
+        Args:
+            job_id: The id that the push returned.
+
+        Example:
+            >>> job_id = await queue.alater(3600, send_receipt.bind(17))
+            >>> (await queue.acancel(job_id)).name
+            'CANCELLED'
+        """
+        return await self._threads().run(partial(self.cancel, job_id))
+
+    def rerun(self, flow_id: str, step: str) -> None:
+        """Run a durable job or a workflow again from a step, under its own id. It is durable when this returns.
+
+        A job must be asleep, waiting or failed; for one that has completed, use `fork`. It keeps the outcomes that
+        were stored before the step. Of a workflow, the step and all that depend on it run from scratch. Either waits
+        again for the events that it had received since.
+
+        Args:
+            flow_id: The id of the job or workflow.
+            step: The name of the step, or of a job's sleep, event or child.
+
+        Raises:
+            NotFound: The id or the step is unknown, or a job of the workflow is no longer retained.
+            Conflict: It can't be rerun now, for example because it is running. The message says why.
+            CodecError: The stored steps can't be read, for example without the payload key.
+        """
+        from callboard.bulk import restart_job  # noqa: PLC0415 - keeps a producer's import fast
+        from callboard.pushes.reruns import is_plain_job, rerun  # noqa: PLC0415 - keeps a producer's import fast
+
+        if is_plain_job(self.store, lookup_id(flow_id)):
+            restart_job(self.store, "rerun", flow_id, step)
+        else:
+            rerun(self.store, flow_id, step)
+
+    async def arerun(self, flow_id: str, step: str) -> None:
+        """Run a durable job or a workflow again from a step, without blocking the event loop. Raises as `rerun`.
+
+        Args:
+            flow_id: The id of the job or workflow.
+            step: The step's name.
+        """
+        await self._beside(None, lambda _: self.rerun(flow_id, step))
+
+    def fork(self, job_id: str, step: str | None = None, *, id: str | None = None) -> str:  # noqa: A002 - as in a push
+        """Push a new job with the arguments and options of an ended one, and the outcomes stored before a step.
+
+        The old job stays as it is. Events must go to the new id, and an idempotency key made of `job_id` changes.
+
+        Args:
+            job_id: The id of a completed, failed or cancelled job.
+            step: The step, sleep, event or child to start again from. By default the fork keeps all outcomes.
+            id: The fork's id. A repeated call with the same id makes no second fork, and finishes an interrupted one.
+
+        Returns:
+            The fork's id.
+
+        Raises:
+            NotFound: The job or the step is unknown.
+            Conflict: The job can't be forked, for example because its compensations have begun. The message says why.
+            CodecError: The job can't be read, for example without the payload key.
+        """
+        from callboard.bulk import restart_job  # noqa: PLC0415 - keeps a producer's import fast
+
+        return restart_job(self.store, "fork", lookup_id(job_id), step, fork_id=id).done[job_id]
+
+    async def afork(self, job_id: str, step: str | None = None, *, id: str | None = None) -> str:  # noqa: A002 - as above
+        """Fork a job without blocking the event loop. Returns and raises as `fork`.
+
+        Args:
+            job_id: The id of an ended job.
+            step: The step to start again from.
+            id: The fork's id.
+        """
+        return await self._beside(None, lambda _: self.fork(job_id, step, id=id))
+
+    def fork_all(self, *, from_step: str | None = None, label: str = "", dry_run: bool = False,
+                 on_progress: Callable[[BulkReport], object] | None = None,
+                 **conditions: Unpack[Conditions]) -> BulkReport:
+        """Fork all matching jobs that have ended, and return a report. A repeated call does nothing twice.
+
+        It skips a job that has a fork, or came from a fork or rerun with the same step and label.
+
+        Args:
+            from_step: The step to start again from. Defaults to the condition `step`.
+            label: Any text. Give a new one to repair the same step a second time.
+            dry_run: Change nothing, and report what would happen.
+            on_progress: Called after each job, with the report so far.
+            **conditions: At least one condition, as for `jobs`.
+
+        Raises:
+            InvalidArgument: There is no condition, or an invalid one.
+        """
+        return self._bulk("fork", conditions, on_progress, from_step, label, dry_run=dry_run)
+
+    def rerun_all(self, *, from_step: str | None = None, label: str = "", dry_run: bool = False,
+                  on_progress: Callable[[BulkReport], object] | None = None,
+                  **conditions: Unpack[Conditions]) -> BulkReport:
+        """Rerun all matching jobs that sleep, wait or have failed. Skips, returns and raises as `fork_all`.
+
+        Args:
+            from_step: The step to start again from. Defaults to the condition `step`.
+            label: Any text. Give a new one to repair the same step a second time.
+            dry_run: Change nothing, and report what would happen.
+            on_progress: Called after each job, with the report so far.
+            **conditions: At least one condition, as for `jobs`.
+        """
+        return self._bulk("rerun", conditions, on_progress, from_step, label, dry_run=dry_run)
+
+    def cancel_all(self, *, dry_run: bool = False, on_progress: Callable[[BulkReport], object] | None = None,
+                   **conditions: Unpack[Conditions]) -> BulkReport:
+        """Cancel all matching jobs that have not ended, except compensations. Returns and raises as `fork_all`.
+
+        Args:
+            dry_run: Change nothing, and report what would happen.
+            on_progress: Called after each job, with the report so far.
+            **conditions: At least one condition, as for `jobs`.
+        """
+        return self._bulk("cancel", conditions, on_progress, dry_run=dry_run)
+
+    async def afork_all(self, **arguments: Any) -> BulkReport:
+        """Fork all matching jobs without blocking the event loop. Returns and raises as `fork_all`.
+
+        Args:
+            **arguments: As for `fork_all`. Callbacks are called in another thread.
+        """
+        return await self._beside(None, lambda _: self.fork_all(**arguments))
+
+    async def arerun_all(self, **arguments: Any) -> BulkReport:
+        """Rerun all matching jobs without blocking the event loop. Returns and raises as `rerun_all`.
+
+        Args:
+            **arguments: As for `rerun_all`. Callbacks are called in another thread.
+        """
+        return await self._beside(None, lambda _: self.rerun_all(**arguments))
+
+    async def acancel_all(self, **arguments: Any) -> BulkReport:
+        """Cancel all matching jobs without blocking the event loop. Returns and raises as `cancel_all`.
+
+        Args:
+            **arguments: As for `cancel_all`. Callbacks are called in another thread.
+        """
+        return await self._beside(None, lambda _: self.cancel_all(**arguments))
+
+    def _bulk(self, action: BulkAction, conditions: Conditions, on_progress: Callable[[BulkReport], object] | None,
+              step: str | None = None, label: str = "", *, dry_run: bool) -> BulkReport:
+        from callboard.bulk import Bulk  # noqa: PLC0415 - keeps a producer's import fast
+
+        bulk = Bulk(self.store, action, self.cancel, step, label)
+        return bulk.run(self._filter(conditions), dry_run=dry_run, on_progress=on_progress)

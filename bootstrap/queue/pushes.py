@@ -1,0 +1,390 @@
+"""The methods of `Queue` that enqueue jobs."""
+
+from __future__ import annotations
+
+import inspect
+import time
+from datetime import datetime
+from functools import partial
+from itertools import chain
+from types import CoroutineType
+from typing import TYPE_CHECKING, Any, Protocol, Unpack, runtime_checkable
+
+from callboard.config.addresses import mask_url
+from callboard.core.body import may_have_tags
+from callboard.core.definitions.definition import BoundJob, JobDefinition
+from callboard.core.definitions.hooks import hooks
+from callboard.core.definitions.options import PUSH_OPTIONS, JobOptions, PushOptions, due_in, parse_options, patterns_in
+from callboard.core.errors import Conflict, InvalidArgument, InvalidJob
+from callboard.core.job import Job, job_here
+from callboard.core.leader.due import DUE_TOPIC, due_soon
+from callboard.core.registry import registry
+from callboard.core.storage.batches import firsts_in
+from callboard.pushes.batches import Batches, as_pushes
+from callboard.pushes.hooks import within_hooks
+from callboard.pushes.job_template import (
+    SCOPE_HEADER,
+    Debounced,
+    JobsTogether,
+    JobTemplate,
+    id_of,
+    push_debounced,
+    refuse_debounced,
+    refuse_id,
+)
+from callboard.pushes.taken_ids import check_id_holders, possible_repeats, report_duplicates
+from callboard.queue.base import JoiningStore, QueueBase
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+    from datetime import timedelta
+
+    from callboard.core.records import NewJob, PushReceipt
+
+
+@runtime_checkable
+class _Ahead(Protocol):
+    """A store that prepares a batch while it waits for the one before."""
+
+    def push_in_turn(self, batches: Iterable[Sequence[NewJob]]) -> Iterator[PushReceipt]:
+        """Push batch by batch, and stop at the first batch that raises."""
+        ...
+
+
+class QueuePushes(QueueBase):
+    """Pushes of jobs and workflows."""
+
+    _templates: dict[object, tuple[JobDefinition, JobTemplate]]
+
+    def push(self, job: Job | BoundJob | JobsTogether, *, connection: object = None,
+             **options: Unpack[PushOptions]) -> str:
+        """Enqueue a job and return its id. It is durable when this returns or, with `connection`, when you commit.
+
+        Options override those of the job's class or decorator. Durations are seconds or a timedelta. A Workflow takes
+        only queue, delay, eta, priority, unique, expires, result_ttl, tags, limit, tenant, headers and id.
+
+        Args:
+            job: A `Job` instance, `function.bind(...)`, or a `Workflow`, which is written whole or not at all.
+            connection: A SQLAlchemy `Session` or `Connection`, Django's connection, or the driver's. The push joins its
+                transaction, and a rollback undoes it. SQL stores only.
+            **options: Any of those below.
+
+        Keyword Args:
+            queue: The job's queue. Defaults to this Queue's name.
+            delay: The time before it may start.
+            eta: An aware datetime at which it may start, instead of `delay`. `at` is an alias.
+            max_attempts: Attempts in all, 1 to 1,000. Defaults to the node's setting, normally 3.
+            timeout: The time limit of each attempt. Defaults to the node's setting, normally 300 seconds.
+            retry_after: The delay before a retry, or a `Backoff`. Defaults to the node's setting, normally 60 seconds.
+            priority: From -100 to 100, 0 by default. Higher runs first within its queue.
+            unique: A key or a `Unique`, to deduplicate, debounce or replace. A duplicate gets the holder's id.
+            at_most_once: Never start the job twice; fail it permanently instead.
+            expires: Cancel the job if no node has received it this long after the push.
+            result_ttl: The time for which its result is retained, an hour by default. 0 stores none.
+            tags: Up to 20 strings of 100 characters, by which `jobs` finds it.
+            limit: A key, or up to 10, whose concurrency and rate limits (`Client.limit_key`) apply to it.
+            tenant: A name or a `Tenant`. Tenants get fair shares of a queue.
+            serial: A key of up to 100 characters whose jobs run one at a time, in the order of their pushes.
+            headers: Up to 32 strings by name, which the job finds in `context.headers`.
+            id: The job's id. Pushing an existing id creates no second job, which makes the push idempotent.
+
+        Raises:
+            UnknownOption: An option's name is not known.
+            InvalidArgument: A value is out of range, or an argument can't be serialised or is too large.
+            Conflict: A token of the HTTP API has given this id to a job of another name.
+            QueueFull: The queue is at its maximum depth, or the store is full.
+            StoreUnavailable: The store can't be reached.
+            PushOutcomeUnknown: The job may have been written. Push again with `id=error.job_id`.
+
+        Example:
+            >>> queue.push(send_receipt.bind(17), id="receipt:17", priority=10)
+            'receipt:17'
+        """
+        if not isinstance(job, (BoundJob, Job)) and isinstance(job, JobsTogether):  # pyright: ignore[reportUnnecessaryIsInstance]  # callers pass anything
+            return self._push_flow(job, options, connection)
+        if hooks.around_push:
+            return within_hooks(lambda: [bound_job(job).definition], self.name, options,
+                                lambda given: [self._write_one(self.prepare(job, given, connection), connection)])[0]
+        new = self.prepare(job, options, connection)
+        return self._write_one(new, connection) if type(new) is Debounced else self._write((new,), connection)[0]
+
+    def _write_one(self, job: NewJob, connection: object) -> str:
+        if not isinstance(job, Debounced):
+            return self._write((job,), connection)[0]
+        if connection is not None:
+            raise refuse_debounced(job.name, "in a transaction (connection=)", "push it once that is committed")
+        return push_debounced(self.store, job)
+
+    def _push_flow(self, flow: JobsTogether, options: Mapping[str, Any], connection: object) -> str:
+        flow_id, options = id_of(options.get("id")), due_in(options, self._clock(connection))
+        return within_hooks(lambda: flow.definitions, self.name, options,
+                            lambda given: self._write_flow(flow.jobs(flow_id, self.name, given), connection))[0]
+
+    def _write_flow(self, jobs: Sequence[NewJob], connection: object) -> tuple[str, ...]:
+        try:
+            return self._write(jobs, connection)
+        except Conflict as error:
+            members = [job.id for job in jobs[1:]]
+            if connection is not None or error.job not in members:  # a second connection might wait for the caller's
+                raise
+        from callboard.core.workflows.reused_ids import remove_earlier_jobs  # noqa: PLC0415 - few ids are reused
+
+        remove_earlier_jobs(self.store, members)
+        return self._write(jobs)
+
+    def later(self, delay: float | timedelta | datetime, job: Job | BoundJob | JobsTogether, **options: Any) -> str:
+        """Enqueue a job to run later. Returns and raises as `push`.
+
+        Args:
+            delay: Seconds or a timedelta from now, or an aware datetime.
+            job: A `Job` instance, `function.bind(...)`, or a `Workflow`.
+            **options: `connection` and job options, as for `push`.
+
+        Example:
+            >>> queue.job(queue.later(3600, send_receipt.bind(17))).state
+            'delayed'
+        """
+        when: dict[str, Any] = {"eta" if isinstance(delay, datetime) else "delay": delay}
+        return self.push(job, **when, **options)
+
+    def push_many(self, jobs: Iterable[Job | BoundJob], *, ids: Iterable[str] | None = None, connection: object = None,
+                  **options: Any) -> list[str]:
+        """Enqueue many jobs, in atomic batches of 500. Raises as `push`.
+
+        Args:
+            jobs: `Job` instances or `function.bind(...)` calls. A collection is validated before anything is written. A
+                generator is read only up to 10,000 jobs ahead, so it need not fit into memory.
+            ids: One id per job, which makes the call safe to repeat. By default ids are generated, and those of jobs
+                that are stored together are consecutive.
+            connection: As for `push`.
+            **options: Options for every job, as for `push`, except `id`.
+
+        Returns:
+            The jobs' ids, in order.
+
+        Example:
+            >>> queue.push_many([send_receipt.bind(17), send_receipt.bind(18)], ids=["receipt:17", "receipt:18"])
+            ['receipt:17', 'receipt:18']
+        """
+        if options.get("id") is not None:
+            raise InvalidArgument("push_many can't give one id to several jobs: give it ids=[...], one for each")
+        if not hooks.around_push:
+            return self._write_many(jobs, ids, options, connection)
+        written: list[str] = []
+        for some, each in as_pushes(jobs, ids):
+            written += within_hooks(partial(_definitions, some), self.name, options,
+                                    partial(self._write_many, some, each, connection=connection))
+        return written
+
+    def _write_many(self, jobs: Iterable[object], ids: Iterable[str] | None, options: Mapping[str, Any],
+                    connection: object) -> list[str]:
+        given = due_in(options, self._clock(connection))
+        batches = Batches(jobs, ids, bound_job, lambda definition: template_of(definition, given, self.name),
+                          None if given is options else self._clock(connection))
+        store = self.store
+        # A job's duplicates are checked on an idle store.
+        checked = job_here() is not None and (ids is not None or batches.has_unique)
+        if connection is not None or checked or not isinstance(store, _Ahead):
+            return batches.write(partial(map, partial(self._write, connection=connection)), joined=connection is None)
+
+        def in_turn(writes: Iterable[Sequence[NewJob]]) -> Iterator[tuple[str, ...]]:
+            coming, tagged = iter(writes), list["Sequence[NewJob]"]()
+            sent, repeats = list["Sequence[NewJob]"](), dict[str, str]()
+            for receipt in store.push_in_turn(_recorded(_until_tagged(coming, tagged), sent)):
+                repeats |= possible_repeats(sent.pop(0), receipt)
+                if due_soon(batches.delays_s):
+                    store.notify(DUE_TOPIC)
+                yield receipt.ids
+            check_id_holders(self.store, repeats)
+            yield from map(self._write, chain(tagged, coming))  # the tag index is written first, on an idle store
+
+        return batches.write(in_turn, joined=True)
+
+    def _write(self, jobs: Sequence[NewJob], connection: object = None) -> tuple[str, ...]:
+        firsts = jobs if type(jobs) is tuple else firsts_in(jobs)  # a single push has no batches
+        tagged = _have_tags(firsts)
+        if connection is not None:
+            if firsts[0].replaces:
+                raise InvalidArgument("Unique(replace=True) does not work in a transaction (connection=), since no "
+                                      "rollback could undo its cancel: push after the commit", job=firsts[0].name)
+            if not isinstance(self.store, JoiningStore):
+                raise InvalidArgument(f"{mask_url(self.url)} can't take part in a transaction of yours: "
+                                      "push(connection=) is for stores on SQL")
+            receipt = self._write_tagged(jobs, connection) if tagged else self.store.push_within(jobs, connection)
+        else:
+            if firsts[0].replaces:
+                from callboard.core.scheduling import replace  # noqa: PLC0415 - only needed for such jobs
+
+                receipt = replace.push(self.store, jobs)
+            else:
+                receipt = self._write_tagged(jobs, None) if tagged else self.store.push(jobs)
+            for job in firsts:
+                if job.delay_s and due_soon((job.delay_s,)):
+                    self.store.notify(DUE_TOPIC)
+                    break
+        if receipt.new < len(receipt.ids):
+            with self._reading_within(connection):
+                check_id_holders(self.store, possible_repeats(jobs, receipt))
+                report_duplicates(self.store, jobs, receipt.ids)
+        return receipt.ids
+
+    def _write_tagged(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
+        from callboard.core.storage import tags  # noqa: PLC0415 - only needed for such jobs
+
+        now_us = time.time_ns() // 1000  # only sorts search results: the store's time would cost a round trip
+        if connection is None:
+            return tags.push(self.store, jobs, now_us)
+        return tags.push_within(self.store, jobs, connection, now_us)
+
+    def prepare(self, job: Job | BoundJob, options: Mapping[str, Any], connection: object = None) -> NewJob:
+        """Validate a job and build its record without writing it. Schedules use this to push later. Raises as `push`.
+
+        Args:
+            job: A `Job` instance or `function.bind(...)`.
+            options: Job options, as for `push`.
+            connection: As for `push`.
+        """
+        bound = bound_job(job)
+        definition = bound.definition
+        given = due_in(options, self._clock(connection)) if options else options
+        key = _template_key(definition.name, given) if given else definition.name
+        if key is not None and (scope := _inherited_scope()) is not None:
+            key = (key, scope)
+        known = self._templates.get(key)
+        if known is None or known[0] is not definition:
+            known = definition, template_of(definition, given, self.name)
+            if len(self._templates) >= _TEMPLATES_MAX:
+                self._templates.clear()
+            if key is not None:
+                self._templates[key] = known
+        if known[1].debounce_s is not None and given.get("id") is not None:
+            raise refuse_id(definition.name)
+        return known[1].single(bound, id_of(given.get("id")))
+
+    async def apush(self, job: Job | BoundJob | JobsTogether, *, connection: object = None,
+                    **options: Unpack[PushOptions]) -> str:
+        """Enqueue a job without blocking the event loop. Returns and raises as `push`.
+
+        Args:
+            job: A `Job` instance, `function.bind(...)`, or a `Workflow`.
+            connection: A SQLAlchemy `AsyncSession` or `AsyncConnection`, or an asyncio driver's connection, whose
+                transaction the push joins. SQL stores only.
+            **options: Job options, as for `push`.
+
+        Example:
+            >>> await queue.apush(send_receipt.bind(17), id="receipt:17")
+            'receipt:17'
+        """
+        return await self._beside(connection, lambda given: self.push(job, connection=given, **options))
+
+    async def alater(self, delay: float | timedelta | datetime, job: Job | BoundJob, *, connection: object = None,
+                     **options: Any) -> str:
+        """Enqueue a job to run later, without blocking the event loop. Returns and raises as `push`.
+
+        Args:
+            delay: Seconds or a timedelta from now, or an aware datetime.
+            job: A `Job` instance or `function.bind(...)`.
+            connection: As for `apush`.
+            **options: Job options, as for `push`.
+        """
+        return await self._beside(connection, lambda given: self.later(delay, job, connection=given, **options))
+
+    async def apush_many(self, jobs: Iterable[Job | BoundJob], *, ids: Iterable[str] | None = None,
+                         connection: object = None, **options: Any) -> list[str]:
+        """Enqueue many jobs without blocking the event loop. Returns and raises as `push_many`.
+
+        Args:
+            jobs: As for `push_many`.
+            ids: One id per job. By default they are generated.
+            connection: As for `apush`.
+            **options: Options for every job, as for `push_many`.
+        """
+        return await self._beside(connection, lambda given: self.push_many(jobs, ids=ids, connection=given, **options))
+
+
+def _show_options(push: Callable[..., object]) -> None:
+    """Name each option in the signature that `help` and notebooks show."""
+    signature = inspect.signature(push)
+    *plain, rest = signature.parameters.values()
+    named = [inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=None) for name in PUSH_OPTIONS]
+    vars(push)["__signature__"] = signature.replace(parameters=[*plain, *named, rest])
+
+
+_show_options(QueuePushes.push)
+_show_options(QueuePushes.apush)
+
+
+def _inherited_scope() -> str | None:
+    return None if (caller := job_here()) is None else caller.headers.get(SCOPE_HEADER)
+
+
+def template_of(definition: JobDefinition, given: Mapping[str, Any], queue: str) -> JobTemplate:
+    """Build the template for one push's jobs of this definition. Raises UnknownOption, InvalidArgument."""
+    parsed = parse_options(given) if given else _NO_OPTIONS
+    options = parsed.over(definition.options)
+    if (scope := _inherited_scope()) is not None:
+        options = parse_options({"headers": {**(options.headers or {}), SCOPE_HEADER: scope}}).over(options)
+    if (patterns := patterns_in(definition.options, parsed)) is not None:
+        from callboard.pushes.keyed import KeyedTemplate  # noqa: PLC0415 - only needed for such jobs
+
+        return KeyedTemplate(definition, options, patterns, queue, scope)
+    return JobTemplate(definition.name, options, queue, has_failed_hook=definition.has_failed_hook,
+                       annotations=definition.annotations)
+
+
+_NO_OPTIONS = JobOptions()
+_UNCHANGING = frozenset({type(None), bool, int, float, str})
+_TEMPLATES_MAX = 1_024
+
+
+def _template_key(name: str, given: Mapping[str, Any]) -> object:
+    """Return a cache key that is equal for pushes with the same template, or None if a value may be mutable."""
+    rest = {**given, "id": None}
+    kinds = tuple(map(type, rest.values()))  # True equals 1, but is not a valid number of attempts
+    return (name, tuple(rest.items()), kinds) if _UNCHANGING.issuperset(kinds) else None
+
+
+def _have_tags(jobs: Sequence[NewJob]) -> bool:
+    for job in jobs:  # noqa: SIM110 - a generator would cost each push three times as much
+        if may_have_tags(job.body):
+            return True
+    return False
+
+
+def _recorded(writes: Iterable[Sequence[NewJob]], sent: list[Sequence[NewJob]]) -> Iterator[Sequence[NewJob]]:
+    for jobs in writes:
+        sent.append(jobs)
+        yield jobs
+
+
+def _until_tagged(writes: Iterator[Sequence[NewJob]], tagged: list[Sequence[NewJob]]) -> Iterator[Sequence[NewJob]]:
+    """Yield writes up to the first one with tags, which is appended to `tagged` instead."""
+    for jobs in writes:
+        if _have_tags(firsts_in(jobs)):
+            tagged.append(jobs)
+            return
+        yield jobs
+
+
+def _definitions(jobs: Iterable[object]) -> list[JobDefinition]:
+    return [bound_job(job).definition for job in jobs]
+
+
+def bound_job(job: object) -> BoundJob:
+    """Convert a pushed object to a BoundJob. Raises InvalidArgument, InvalidJob."""
+    if isinstance(job, BoundJob):
+        return job
+    if isinstance(job, Job):
+        if type(job).handle is Job.handle:
+            raise InvalidJob(f"{type(job).__name__} has no handle(): define it")
+        return registry.definition_of(job).bind_instance(job)
+    if isinstance(job, type):
+        raise InvalidArgument(f"push an instance: {job.__name__}(...), not the class")
+    if hasattr(job, "bind"):
+        raise InvalidArgument("push a function job with its arguments: queue.push(function.bind(...)), or "
+                              "function.push(...)")
+    if isinstance(job, CoroutineType):
+        job.close()  # avoids the "never awaited" warning
+    raise InvalidArgument(f"{type(job).__name__} is not a job. function(...) runs a job's function here and now: to "
+                          "push it, write queue.push(function.bind(...)) or function.push(...). A job is a class "
+                          "derived from callboard.Job, or a function decorated with @callboard.job")
