@@ -65,15 +65,3 @@ class Slots:
         for owner in self.owners():
             if (granted := self._waiting.get(owner)) is not None:
                 granted.put(None)
-
-
-def close_abandoned(error: BaseException) -> None:
-    """Clean up after each `@contextmanager` whose `__enter__` or `__exit__` this error interrupted.
-
-    Its generator would otherwise stay suspended, with its transaction open, for as long as anyone keeps the error.
-    """
-    entry = error.__traceback__
-    while entry is not None:
-        frame, entry = entry.tb_frame, entry.tb_next
-        if frame.f_code.co_qualname in {"_GeneratorContextManager.__enter__", "_GeneratorContextManager.__exit__"}:
-            frame.f_locals["self"].gen.close()

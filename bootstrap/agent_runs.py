@@ -191,7 +191,8 @@ class AgentRun:
     async def tool_step(self, label: str, body: Callable[[], Awaitable[object]], context: object, usage: ToolUsage,
                         remedy: str) -> Any:
         """Do as `step` for a tool's call. A replay also restores its usage, and its changes to the context."""
-        name, tracker, has_run = self._free_name(label), tracker_of(self._job, context), False
+        name, has_run = self._free_name(label), False
+        tracker = tracker_of(self._job, context, self._steps.context_trackers)
 
         async def call() -> object:
             nonlocal has_run

@@ -60,9 +60,11 @@ def _failure(job: JobContext, error: BaseException) -> BaseException | None:
     """Return the error with which the attempt fails, or None if it only sleeps, snoozes or moves elsewhere."""
     import asyncio  # noqa: PLC0415 - worker processes start without it
 
+    from callboard.backends.executors.engine_port import run_parts  # noqa: PLC0415 - only for a worker process
+
     if not isinstance(error, asyncio.CancelledError):
         return error if failures_in(error) and not isinstance(error, GeneratorExit) else None
-    if (stopped := getattr(getattr(job.report, "run", None), "stopped", None)) is not None:
+    if (stopped := run_parts(job).run.stopped) is not None:
         return TimeLimitExceeded(str(stopped)).with_traceback(error.__traceback__)  # as a plain job gets it
     try:
         task = asyncio.current_task()

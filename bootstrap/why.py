@@ -8,9 +8,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from callboard.core.durable.dependents import awaited_by_end
-from callboard.core.durable.events import WaitKind
 from callboard.core.durable.sagas import undone_by
 from callboard.core.durable.sleepers import NAMED_MAX, Sleeper
+from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import CodecError, QueueError
 from callboard.core.leader.stored_outliers import read_outliers
 from callboard.core.leader.unroutable import is_unroutable

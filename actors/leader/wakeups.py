@@ -6,8 +6,9 @@ from itertools import chain
 from typing import TYPE_CHECKING
 
 from callboard.core.durable.children import parents_of
-from callboard.core.durable.events import Awaited, WaitKind, WakeRequest, call_in, put_awaits, waiter_of
+from callboard.core.durable.events import Awaited, WakeRequest, call_in, put_awaits, waiter_of
 from callboard.core.durable.sleepers import is_asleep
+from callboard.core.durable.steps import WaitKind
 from callboard.core.durable.wakeups import (
     WakeSnapshot,
     after_call,

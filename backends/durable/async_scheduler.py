@@ -31,7 +31,8 @@ from callboard.backends.interpreter.async_tasks import (
 )
 from callboard.backends.interpreter.async_timeouts import Timeout, main_task, timeouts_of
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.durable.events import Awaited, WaitKind
+from callboard.core.durable.events import Awaited
+from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import Asleep, StaleToken, StoreUnavailable
 from callboard.core.execution.error_groups import causes_of, parts_of
 from callboard.core.kv.values import NUMBER_MAX

@@ -17,11 +17,12 @@ from callboard.core.body import read_body
 from callboard.core.durable.children import Link, only_job_of, put_link
 from callboard.core.durable.dependents import has_completed_sagas, is_ending, put_dependent, put_mark
 from callboard.core.durable.ending import Dependent, Mark, Role
-from callboard.core.durable.events import Awaited, WaitKind
+from callboard.core.durable.events import Awaited
 from callboard.core.durable.history_format import Begun
 from callboard.core.durable.sagas import COMPENSATIONS_MAX, put_undo
 from callboard.core.durable.slot_wait import SlotWait
 from callboard.core.durable.step_arguments import checksums, child_arguments
+from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import InvalidArgument, JobFailed, ResultLost
 from callboard.core.execution.error_groups import parts_of
 from callboard.core.execution.result import decode_result, encode_returned

@@ -9,6 +9,7 @@ from callboard.backends.durable.job_steps import JobSteps
 from callboard.backends.durable.job_waits import JobWaits
 from callboard.backends.durable.run_state import Sleeping
 from callboard.backends.durable.waits import Checkpoint
+from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.system import boot_ns
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ class DryRun(JobSteps):
             is_asleep: That run ended in a wait. Otherwise the replay ends after its last stored outcome.
         """
         super().__init__(context)
-        vars(context.report)["steps"] = self
+        run_parts(context).steps = self
         self.history.read()
         self._waits = self._past = _PastWaits(self, until_ms)
         self._is_asleep = is_asleep

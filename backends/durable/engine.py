@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from callboard.backends.durable.job_steps import JobSteps, steps_begun, steps_of_run
 from callboard.backends.durable.step_history import store_of_jobs
+from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.interpreter.async_timeouts import follow_timeouts, main_task, timeouts_of
 from callboard.backends.interpreter.job_threads import follow_subprocesses, follow_threads
 
@@ -67,7 +68,7 @@ def store_warning(context: JobContext, code: WarningCode, message: str) -> None:
 
 def steps_at_end(context: JobContext) -> JobSteps | None:
     """Record that the job's function has ended, and return `steps_begun`."""
-    vars(context.report)["has_ended"] = True
+    run_parts(context).has_ended = True
     return steps_begun(context)
 
 

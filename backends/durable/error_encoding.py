@@ -14,7 +14,6 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from pathlib import Path
-from traceback import walk_tb
 from typing import Any, Final
 
 from callboard.backends.durable.error_objects import (
@@ -26,6 +25,7 @@ from callboard.backends.durable.error_objects import (
     name_of,
 )
 from callboard.backends.durable.step_values import tag
+from callboard.backends.interpreter.frames import modules_passed
 from callboard.core.codec import decode, encode
 from callboard.core.text.printable import storable
 
@@ -81,8 +81,7 @@ class _Encoder:
         self._value_bytes = value_bytes
         self._objects = self._secrets = 0
         self._owners = [type(error)]
-        raised = [one.__traceback__ for one in (error, error.__cause__) if one is not None]
-        self._modules = {str(frame.f_globals.get("__name__")) for trace in raised for frame, _ in walk_tb(trace)}
+        self._modules = modules_passed(error) | modules_passed(error.__cause__)
 
     def error(self, error: Any, depth: float) -> list[Any]:
         kind = error.__class__

@@ -8,8 +8,9 @@ from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.durable.waits import Wait, stale, timeout_at_ms
 from callboard.core.durable import events
 from callboard.core.durable.approvals import prompt_of
-from callboard.core.durable.events import REUSED, Answer, Awaited, Receiver, WaitKind, answer_in, event_id
+from callboard.core.durable.events import REUSED, Answer, Awaited, Receiver, answer_in, event_id
 from callboard.core.durable.step_arguments import checksums
+from callboard.core.durable.steps import WaitKind
 from callboard.core.execution.run_entries import TOPIC
 from callboard.core.kv.kinds import EVENT
 from callboard.core.kv.values import ABSENT, Change, Drop, Expect, Put

@@ -12,9 +12,10 @@ from callboard.backends.durable.waits import Checkpoint, stale, timeout_at_ms
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
 from callboard.core.checks import whole
-from callboard.core.durable.events import Awaited, WaitKind
+from callboard.core.durable.events import Awaited
 from callboard.core.durable.inbox import Inbox, Waiter, ask_messages, inbox_id_of, posted_ms
 from callboard.core.durable.restarts import job_like, job_of
+from callboard.core.durable.steps import WaitKind
 from callboard.core.execution.large_results import store_large
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_returned
 from callboard.core.kv.kinds import INBOX, MAIL

@@ -11,10 +11,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.backends.durable import stops
-from callboard.backends.durable.run_state import RunState, has_store, in_loop
+from callboard.backends.durable.run_state import RunState, has_store
 from callboard.backends.durable.step_history import store_of_jobs
+from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.executors.ports import providers
 from callboard.backends.interpreter.call_sites import Unawaited, passed_values
+from callboard.backends.interpreter.process_state import in_loop
 from callboard.backends.system import boot_ns
 from callboard.core.durable.steps import describe_unstored
 from callboard.core.errors import CodecError, PermanentError, QueueError, Snooze, TimeLimitExceeded
@@ -32,6 +34,7 @@ if TYPE_CHECKING:
     from callboard.backends.durable.run_state import DurableCall
     from callboard.backends.durable.step_calls import StepCall
     from callboard.backends.durable.stream_writer import StreamWriter
+    from callboard.backends.durable.tool_context import ContextTracker
     from callboard.backends.durable.waits import Wait
     from callboard.core.body import Body
     from callboard.core.context import JobContext
@@ -67,6 +70,7 @@ class JobSteps(RunState):
         self.has_ended = threading.Event()
         self._flow: FlowOfRun | None = None
         self.entity: EntityState | None = None
+        self.context_trackers: dict[int, ContextTracker] = {}
         self._inbox: RunInbox | None = None
         self._has_returned = False
         self._is_refusal_stored = False
@@ -297,7 +301,7 @@ class JobSteps(RunState):
         stream.emit(None if step is None else step.name, value)
         if step is None:
             stream.emitted_beside([attempt.name for attempt in list(self.attempts)])
-        return hasattr(self.context.report, "has_ended")
+        return run_parts(self.context).has_ended
 
     def publish(self, name: str, value: object) -> None:
         """See `Steps`."""
@@ -642,11 +646,11 @@ def _at_limit(error: BaseException) -> bool:
 
 
 def steps_of_run(context: JobContext) -> JobSteps:
-    """Return the run's steps, created on demand. They are attached to `context.report`, so other runs pay nothing."""
+    """Return the run's steps, created on demand, so that other runs pay nothing."""
     found = steps_begun(context)
-    return vars(context.report).setdefault("steps", JobSteps(context)) if found is None else found
+    return vars(run_parts(context)).setdefault("steps", JobSteps(context)) if found is None else found
 
 
 def steps_begun(context: JobContext) -> JobSteps | None:
     """Return the run's steps, or None if it has used none."""
-    return cast("JobSteps | None", getattr(context.report, "steps", None))
+    return cast("JobSteps | None", run_parts(context).steps)

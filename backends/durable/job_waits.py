@@ -15,7 +15,7 @@ from callboard.backends.system import boot_ns
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import decode
 from callboard.core.durable import events
-from callboard.core.durable.events import WaitKind
+from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import StaleToken, StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.run_entries import put_forgiven
 from callboard.core.kv.kinds import AWAITS
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from callboard.backends.durable.run_state import DurableCall, RunState
     from callboard.backends.durable.waits import Rank, Wait
     from callboard.core.durable.events import Awaited
-    from callboard.core.durable.history import Primitive
+    from callboard.core.durable.steps import Primitive
 
 _SLEEPING: Final[tuple[Primitive, ...]] = ("sleep", "event", "run")
 _WHY: Final = {WaitKind.TIME: "it sleeps", WaitKind.EVENT: "it waits for the event",

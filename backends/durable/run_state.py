@@ -12,10 +12,11 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar
 
 from callboard.backends.durable.step_history import StepHistory, store_of_jobs
-from callboard.backends.executors.engine_port import execution_of
+from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.executors.stop_signal import node_signal
-from callboard.backends.interpreter import process_state
 from callboard.backends.interpreter.call_sites import has_cleanup, job_frames
+from callboard.backends.interpreter.frames import lies_in_pool, lies_in_task
+from callboard.backends.interpreter.process_state import in_loop
 from callboard.backends.system import NS, boot_ns
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.durable import history_format
@@ -55,7 +56,6 @@ _STORE_THREADS: Final = 32
 _SLOW_S: Final = 1.0
 """Unwinding the job's function counts towards its sleep only if it takes longer than this: a clock may be frozen."""
 _FINAL_ENDS: Final = frozenset(event.value for event in (Event.FAIL, Event.FAIL_TO_HOOK, Event.QUARANTINE))
-_POOLS: Final = ("concurrent.futures.thread", "multiprocessing.pool")
 
 
 class Sleeping(NamedTuple):
@@ -149,8 +149,7 @@ cleaning_up: ContextVar[bool] = ContextVar("callboard_cleaning_up", default=Fals
 
 def starts_cleanup(context: JobContext) -> bool:
     """Return True if the job is stopped, and the caller is its cleanup."""
-    stopped = getattr(getattr(context.report, "run", None), "stopped", None)
-    return stopped is not None and (cleaning_up.get() or has_cleanup(job_frames()))
+    return run_parts(context).run.stopped is not None and (cleaning_up.get() or has_cleanup(job_frames()))
 
 
 class RunState:
@@ -181,7 +180,7 @@ class RunState:
     def __init__(self, context: JobContext) -> None:
         """Set up the state without reading the store."""
         self.context = context
-        self.execution = execution_of(context)
+        self.execution = run_parts(context).run
         self.strict = self.execution.is_strict
         self.retried_errors: list[tuple[str, Exception]] = []
         self.history = StepHistory(context.job_id, context.token)
@@ -558,9 +557,8 @@ def _is_unseen(call: DurableCall, codes: Collection[object]) -> bool:
     if call.replayed or call.error is None:
         return False
     if call.task is not None:
-        return getattr(call.task, "_log_traceback", False) and call.task.exception() is call.error
-    trace = call.error.__traceback__
-    return call.code in codes and trace is not None and trace.tb_frame.f_globals.get("__name__") in _POOLS
+        return lies_in_task(call.error, call.task)
+    return call.code in codes and lies_in_pool(call.error)
 
 
 def has_store() -> bool:
@@ -570,8 +568,3 @@ def has_store() -> bool:
     except InvalidArgument:
         return False
     return True
-
-
-def in_loop() -> bool:
-    """Return True if this thread runs an event loop now, which may be that of other jobs, too."""
-    return process_state.in_loop()

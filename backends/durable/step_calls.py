@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.durable import stops
-from callboard.backends.durable.run_state import current_step, in_loop
+from callboard.backends.durable.run_state import current_step
 from callboard.backends.durable.step_attempts import Attempt
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.durable.step_records import (
@@ -28,6 +28,7 @@ from callboard.backends.executors.runs.django_db import in_database_thread
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.interpreter.async_timeouts import timeouts_of
 from callboard.backends.interpreter.job_threads import follow_anyio, follow_process_pools, follow_subprocesses
+from callboard.backends.interpreter.process_state import in_loop
 from callboard.backends.interpreter.statements import is_database_error, replaces_interruption
 from callboard.core.definitions.hooks import hooks
 from callboard.core.definitions.step_policy import policy_of

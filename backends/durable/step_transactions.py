@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.executors.runs.time_limit import raising
+from callboard.backends.interpreter.frames import is_from_commit_hook
 from callboard.backends.interpreter.imported import imported
 from callboard.backends.interpreter.statement_hooks import install, install_async
 from callboard.backends.interpreter.statements import cancel_statements, stacks_of, statements_in
@@ -201,7 +202,7 @@ class Transaction:
     def settle(self) -> None:
         """Find out whether the step has committed, here or in another run. Store errors propagate."""
         if self.is_stand_in or (self._is_committing and not self._has_lock):
-            is_done = self._is_committing and (self._error is None or _is_from_callback(self._error))
+            is_done = self._is_committing and (self._error is None or is_from_commit_hook(self._error))
             self.committed = self._result if is_done else None
             return
         if self._error is not None and self._is_committing:
@@ -239,7 +240,7 @@ class Transaction:
         name, state = self._call.name, self._call.state
         frame = traceback.extract_tb(error.__traceback__)[-1]
         cause = f"{type(error).__name__}: {error} ({frame.filename}:{frame.lineno})"
-        if _is_from_callback(error):
+        if is_from_commit_hook(error):
             state.warn("error_after_commit", name, f"step {name!r} has committed, but a callback after the commit "
                        f"failed; it is not retried, and later ones were skipped: {cause}")
         else:
@@ -252,16 +253,6 @@ class Transaction:
 
     def _stale(self) -> StaleToken:
         return StaleToken(f"job {self._job_id} has been reassigned: step {self._call.name!r} is not run here")
-
-
-def _is_from_callback(error: Exception) -> bool:
-    """Return True if Django's `on_commit` or SQLAlchemy's `after_commit` raised, and not the commit itself."""
-    for frame, _ in traceback.walk_tb(error.__traceback__):
-        is_event = frame.f_globals.get("__name__") == "sqlalchemy.event.attr"
-        if frame.f_code.co_name == "run_and_clear_commit_hooks" or (
-                is_event and getattr(frame.f_locals.get("self"), "name", "") == "after_commit"):
-            return True
-    return False
 
 
 def in_transaction(function: Callable[..., Any], begin: Callable[[], Any]) -> Callable[..., Any]:

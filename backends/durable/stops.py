@@ -6,10 +6,11 @@ import threading
 import time
 from typing import TYPE_CHECKING, Final, NoReturn
 
-from callboard.backends.durable.run_state import cleaning_up, in_loop, is_unwinding
+from callboard.backends.durable.run_state import cleaning_up, is_unwinding
 from callboard.backends.executors.runs.leftovers import left_running
 from callboard.backends.interpreter.async_timeouts import main_task
 from callboard.backends.interpreter.call_sites import has_cleanup, job_frames
+from callboard.backends.interpreter.process_state import in_loop
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import Snooze, TimeLimitExceeded
 from callboard.core.execution.error_groups import decisive

@@ -89,8 +89,7 @@ def _above(path: KeyPath) -> list[KeyPath]:
     return [path[:length] for length in range(len(path))]
 
 
-def tracker_of(job: JobContext, context: object) -> ContextTracker:
-    """Return the tracker that all agents with this context share in the job's run."""
-    trackers: dict[int, ContextTracker] = vars(job.report).setdefault("context_trackers", {})
+def tracker_of(job: JobContext, context: object, trackers: dict[int, ContextTracker]) -> ContextTracker:
+    """Return the tracker that all agents with this context share in the job's run, which has `trackers`."""
     module = getattr(getattr(registry.find(job.name), "target", None), "__module__", "")
     return trackers.setdefault(id(context), ContextTracker(context, module.partition(".")[0]))

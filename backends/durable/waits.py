@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.core.checks import from_now
-from callboard.core.durable.events import Awaited, WaitKind
+from callboard.core.durable.events import Awaited
 from callboard.core.durable.history_format import Begun
+from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import InvalidArgument, StaleToken
 from callboard.core.execution.result import reference_in
 from callboard.core.kv.kinds import EVENT
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.backends.durable.run_state import DurableCall
-    from callboard.core.durable.history import Primitive
+    from callboard.core.durable.steps import Primitive
     from callboard.core.kv.values import KvEntry
     from callboard.core.records import JobRecord
 

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
 
 from callboard.backends.executors.runs.leftovers import Leftovers
 from callboard.core.records import ErrorRecord
@@ -129,6 +129,29 @@ class Execution:
         """Send an event to the node's log."""
 
 
-def execution_of(context: JobContext) -> Execution:
-    """Return the run that has this context."""
-    return vars(context.report).get("run") or Execution()
+class RunParts:
+    """What belongs to one run. It is its context's `report`, because that tuple's fields are public.
+
+    Attributes:
+        steps, timeouts: The engine's, created at their first use by an atomic `setdefault`.
+        has_ended: True once the job's function has returned or raised.
+    """
+
+    steps: DurableRun | None = None
+    timeouts: object = None
+    has_ended = False
+
+    def __init__(self, run: Execution, on_progress: Callable[[dict[str, Any]], None]) -> None:
+        """Start without the engine's parts."""
+        self.run, self._on_progress = run, on_progress
+
+    def __call__(self, progress: dict[str, Any]) -> None:
+        self._on_progress(progress)
+
+    def __deepcopy__(self, _memo: object) -> Self:
+        return self  # a copy of a context belongs to the same run
+
+
+def run_parts(context: JobContext) -> RunParts:
+    """Return the parts of the run that has this context. A context that no executor has made gets empty ones."""
+    return context.report if isinstance(context.report, RunParts) else RunParts(Execution(), context.report)

@@ -5,9 +5,10 @@ from __future__ import annotations
 import functools
 import sys
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.backends.durable.run_state import current_step
+from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.interpreter.imported import imported
 from callboard.backends.interpreter.patches import install
 from callboard.core.job import job_here
@@ -123,8 +124,8 @@ class Timeouts:
 
 def timeouts_of(context: JobContext) -> Timeouts:
     """Return the timeouts of a run."""
-    found: Timeouts = vars(context.report).get("timeouts") or vars(context.report).setdefault("timeouts", Timeouts())
-    return found
+    parts = run_parts(context)
+    return cast("Timeouts", parts.timeouts or vars(parts).setdefault("timeouts", Timeouts()))
 
 
 def follow_timeouts() -> Task[Any] | None:

@@ -11,8 +11,9 @@ from traceback import walk_stack
 from types import FunctionType, MethodType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.backends.interpreter.bytecode import is_cleanup
+from callboard.backends.interpreter.frames import module_of
 from callboard.core.durable.step_arguments import SELF, is_record
-from callboard.core.execution.stopping import is_cleanup
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
@@ -22,14 +23,10 @@ _CALLED_BY_JOBS: Final = ("callboard.backends.durable", "callboard.backends.inte
 _CALLERS_OF_JOBS: Final = ("callboard.backends.executors", "callboard.testing")
 
 
-def _module(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__"))
-
-
 def job_frames() -> Iterator[FrameType]:
     """Yield this thread's frames up to the job's function, innermost first."""
-    frames = (one for one, _ in walk_stack(inspect.currentframe()) if not _module(one).startswith(_CALLED_BY_JOBS))
-    return takewhile(lambda frame: not _module(frame).startswith(_CALLERS_OF_JOBS), frames)
+    frames = (one for one, _ in walk_stack(inspect.currentframe()) if not module_of(one).startswith(_CALLED_BY_JOBS))
+    return takewhile(lambda frame: not module_of(frame).startswith(_CALLERS_OF_JOBS), frames)
 
 
 def has_cleanup(frames: Iterable[FrameType]) -> bool:
@@ -37,7 +34,7 @@ def has_cleanup(frames: Iterable[FrameType]) -> bool:
     for frame in frames:
         code = frame.f_code
         # A task group's exit awaits ordinary tasks. In a @contextmanager, the generator's own frame decides.
-        if _module(frame).startswith(("asyncio.", "anyio.", "callboard.")) or "GeneratorContext" in code.co_qualname:
+        if module_of(frame).startswith(("asyncio.", "anyio.", "callboard.")) or "GeneratorContext" in code.co_qualname:
             continue
         if code.co_name in ("__exit__", "__aexit__") or is_cleanup(code, frame.f_lasti):
             return True

@@ -12,7 +12,7 @@ from types import MethodType
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.durable.run_state import cleaning_up, current_step, starts_cleanup
-from callboard.backends.executors.engine_port import execution_of
+from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.executors.runs.programs import Programs, all_started
 from callboard.backends.interpreter.imported import imported
 from callboard.backends.interpreter.patches import install
@@ -81,7 +81,7 @@ class _Work:
 
 def _helpers_of(context: JobContext) -> list[dict[object, int | None]]:
     """Return the `helpers` of the run and of its current step."""
-    found = [execution_of(context).leftovers.helpers]
+    found = [run_parts(context).run.leftovers.helpers]
     if (call := current_step.get()) is not None and call.attempt is not None:
         found.append(call.attempt.helpers)
     return found
@@ -136,7 +136,7 @@ def _programs_here() -> list[Programs]:
     if (context := job_here()) is None:
         return []
     calls = () if (call := current_step.get()) is None else (call, *call.outer_calls)
-    return [execution_of(context).leftovers.programs, *(one.attempt.programs for one in calls if one.attempt)]
+    return [run_parts(context).run.leftovers.programs, *(one.attempt.programs for one in calls if one.attempt)]
 
 
 def _starting(start: Callable[..., None]) -> Callable[..., None]:
@@ -144,7 +144,7 @@ def _starting(start: Callable[..., None]) -> Callable[..., None]:
     def start_for_job(self: Any, *args: Any, **kwargs: Any) -> None:
         install("asyncio.subprocess:Process", _awaiting)
         if (context := job_here()) is not None:
-            execution_of(context).before_program()
+            run_parts(context).run.before_program()
         start(self, *args, **kwargs)
         all_started.add(self)
         for programs in _programs_here():

@@ -307,7 +307,8 @@ def running_loop() -> Any:
     return None if events is None else events._get_running_loop()  # noqa: SLF001 - the public one raises
 
 
-def _set_running_loop(loop: Any) -> None:
+def set_running_loop(loop: Any) -> None:
+    """Make a loop, or None, the calling thread's running one."""
     sys.modules["asyncio.events"]._set_running_loop(loop)  # noqa: SLF001 - made for those who write loops
 
 
@@ -330,11 +331,11 @@ def in_loop() -> bool:
 def loop_suspended() -> Generator[None]:
     """Let another loop run in this thread. That of Playwright's sync API counts as running, but waits in a greenlet."""
     loop = running_loop()
-    _set_running_loop(None)
+    set_running_loop(None)
     try:
         yield
     finally:
-        _set_running_loop(loop)
+        set_running_loop(loop)
 
 
 def any_left() -> bool:
@@ -357,7 +358,7 @@ def forget_running() -> bool:
     """
     if not in_loop():
         return False
-    _set_running_loop(None)
+    set_running_loop(None)
     return True
 
 

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Final, Literal, cast
 from callboard.api.bodies import Failure, JobStatus, Progress, Times, Wait
 from callboard.api.problems import no_such_job
 from callboard.core.body import read_body
-from callboard.core.durable.events import WaitKind, all_awaited_by
+from callboard.core.durable.events import all_awaited_by
+from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import CodecError
 from callboard.core.grants import Link
 from callboard.core.kv.values import LIST_NAME_MAX

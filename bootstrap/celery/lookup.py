@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Final
 from callboard.celery import states
 from callboard.celery.remote import Meta, job_id_of, meta_of
 from callboard.celery.result_meta import TASK, load
-from callboard.core.durable.events import WaitKind, awaited_by
+from callboard.core.durable.events import awaited_by
+from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import NotFound, ResultTimeout
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 from callboard.core.workflows.plan import At, ahead

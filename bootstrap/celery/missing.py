@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import sys
-from opcode import opmap
 from types import ModuleType
 from typing import Any, Final
+
+from callboard.backends.interpreter.frames import is_from_import, module_being_found
 
 _PACKAGE: Final = "callboard.celery"
 _HOOKS: Final = "use the signals worker_init and worker_process_init, or @callboard.on_node_start and on_child_start"
@@ -77,14 +78,13 @@ class _Module(ModuleType):
 
     def __getattr__(self, name: str) -> Any:
         whole = f"{self.__name__}.{name}"
-        caller = sys._getframe(1)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
-        if name == "__path__" and caller.f_code.co_name == "_find_and_load_unlocked":
+        if name == "__path__" and (wanted := module_being_found()):
             # As in `import callboard.celery.worker.request`: `worker` is not a package here, so no finder would run.
-            raise ModuleNotFoundError(_message(str(caller.f_locals.get("name", self.__name__))))
+            raise ModuleNotFoundError(_message(wanted))
         if (name.startswith("__") and name != "__version__") or whole in sys.modules:
             raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
         # `from module import name` discards an AttributeError's message, but hasattr() tolerates no other error.
-        if caller.f_code.co_code[caller.f_lasti] == opmap["IMPORT_FROM"]:
+        if is_from_import():
             raise ImportError(_message(whole), name=self.__name__)
         raise AttributeError(_message(whole))
 

@@ -6,9 +6,9 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from callboard.cli.output import echo, hint, instant
-from callboard.core.durable.events import WaitKind
 from callboard.core.durable.restarts import lineage_of
 from callboard.core.durable.sleepers import send_command
+from callboard.core.durable.steps import WaitKind
 from callboard.core.monitoring.family import describe_progress
 from callboard.core.monitoring.previews import preview
 from callboard.core.text.printable import json_text, printable

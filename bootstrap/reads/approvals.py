@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.checks import lookup_id, text, whole
 from callboard.core.durable.approvals import Prompt, entries_by_id, index_page, open_waits, prompt_in, question_id
-from callboard.core.durable.events import WaitKind, awaited_at
+from callboard.core.durable.events import awaited_at
+from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import CodecError
 from callboard.core.grants import LINK_MAX_S
 from callboard.core.kv.kinds import APPROVAL, DATA

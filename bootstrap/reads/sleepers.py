@@ -9,13 +9,13 @@ from callboard.core.durable.events import (
     AWAITED_MAX,
     Awaited,
     Receiver,
-    WaitKind,
     all_awaited_by,
     answer_in,
     awaited_at,
     event_id,
 )
 from callboard.core.durable.sleepers import Sleeper, is_asleep
+from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import CodecError
 from callboard.core.kv.kinds import EVENT
 from callboard.core.kv.values import ByIds

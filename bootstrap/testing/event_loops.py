@@ -15,6 +15,7 @@ from contextvars import Context, ContextVar, copy_context
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.runs.django_db import uses_django
+from callboard.backends.interpreter.process_state import running_loop
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Generator
@@ -40,7 +41,7 @@ def wait_for(awaitable: Awaitable[Any], context: Context | None = None) -> Any:
     """Run an async job or hook, and return its result."""
     context = copy_context() if context is None else context
     run = _run_with_django if uses_django() else _run_in_shared_loop
-    if asyncio._get_running_loop() is not None:  # noqa: SLF001 - the public one raises, and that would be the error's context
+    if running_loop() is not None:
         with ThreadPoolExecutor(1, "callboard-testing") as thread:  # the caller blocks its own loop
             result, error = thread.submit(run, awaitable, context).result()
     elif (loop := _test_loop.get()) is not None:

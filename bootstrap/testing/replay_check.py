@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import traceback
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 from callboard.backends.durable.job_steps import JobSteps
-from callboard.backends.durable.run_state import Sleeping, in_loop
+from callboard.backends.durable.run_state import Sleeping
+from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.interpreter.async_timeouts import main_task
+from callboard.backends.interpreter.frames import call_site
+from callboard.backends.interpreter.process_state import in_loop
 from callboard.backends.system import boot_ns
 
 if TYPE_CHECKING:
@@ -60,7 +62,7 @@ class CheckedSteps(JobSteps):
     def __init__(self, context: JobContext, trace: Trace) -> None:
         """Become the steps of this run."""
         super().__init__(context)
-        vars(context.report)["steps"] = self
+        run_parts(context).steps = self
         self._trace = trace
         self._missing = dict(trace.calls)
         self._ended_before = len(trace.ended)
@@ -97,15 +99,15 @@ class CheckedSteps(JobSteps):
         if self._is_main():
             if self._position < len(trace.ordered):
                 if (expected := trace.ordered[self._position]) != call.key:
-                    self._diverge(f"it called {call.name!r}{_site()} where it had called {trace.calls[expected]}; "
+                    self._diverge(f"it called {call.name!r}{call_site()} where it had called {trace.calls[expected]}; "
                                   f"{_ADVICE}")
             elif trace.has_returned:
-                self._diverge(f"it called {call.name!r}{_site()} where it had returned; {_ADVICE}")
+                self._diverge(f"it called {call.name!r}{call_site()} where it had returned; {_ADVICE}")
             else:
                 trace.ordered.append(call.key)
             self._position += 1
         if self._missing.pop(call.key, None) is None:
-            trace.calls[call.key] = TracedCall(call.name, _site())
+            trace.calls[call.key] = TracedCall(call.name, call_site())
 
     def _force_replay(self) -> None:
         """End the run as a sleep does. Beside a pending call that could decide a race otherwise."""
@@ -146,14 +148,3 @@ class CheckedSteps(JobSteps):
             before = next((f"called {call}" for call in self._missing.values()), "returned")
             trace.divergence = trace.divergence or f"it raised {error!r} where it had {before}"
         trace.was_forced = self.sleeping is not None and self.sleeping is self._forced
-
-
-def _site() -> str:
-    """Return the line of the application that makes a call. A call that is a task of its own has none."""
-    for frame, line in traceback.walk_stack(None):
-        package = str(frame.f_globals.get("__name__")).partition(".")[0]
-        if package in ("asyncio", "concurrent"):
-            break
-        if package not in ("callboard", "contextlib"):
-            return f" ({frame.f_code.co_filename}:{line})"
-    return ""

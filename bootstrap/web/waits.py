@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from callboard.core.durable.events import WaitKind
 from callboard.core.durable.sleepers import describe_asleep, wakes_ms
+from callboard.core.durable.steps import WaitKind
 from callboard.web.commands import ANSWERS, COMMANDS
 
 if TYPE_CHECKING:

@@ -14,13 +14,13 @@ A job that waits for several things has further `awaits`, whose ids are the job'
 from __future__ import annotations
 
 import shlex
-from enum import Enum, IntEnum, auto
+from enum import Enum, auto
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from callboard.core.codec import decode, encode
 from callboard.core.durable.history_format import TAKE
-from callboard.core.durable.steps import step_name
+from callboard.core.durable.steps import WaitKind, step_name
 from callboard.core.errors import CodecError, InvalidArgument, NotFound
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_result
 from callboard.core.execution.run_entries import SAGA_CHECK_MS, TOPIC, put_saga
@@ -67,15 +67,6 @@ class Joining(Protocol):
     def state_within(self, job_id: str, connection: object) -> JobState | None:
         """Return a job's state as seen by the transaction, which may have pushed it; None if there is no such job."""
         ...
-
-
-class WaitKind(IntEnum):
-    """The kind of a job's wait. The numbers are stored, so they never change."""
-
-    TIME = 0
-    EVENT = 1
-    JOB = 2
-    MESSAGE = 3  # stored as an EVENT, so that a leader of version 1.0 wakes the job
 
 
 class Reach(Enum):

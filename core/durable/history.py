@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Generic, Literal, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, Generic, NamedTuple, TypeVar
 
 from callboard.core.durable import history_format
 from callboard.core.durable.attempt_records import AttemptRecord, attempt_in
 from callboard.core.durable.history_format import Begun, Tries, begun_of, numbers_of, pack_numbers, tries_of
-from callboard.core.durable.steps import ADDED
+from callboard.core.durable.steps import ADDED, Primitive
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import Drop, Move, Put
 
 T = TypeVar("T")
-Primitive = Literal["step", "sleep", "event", "run", "first", "undo", "take"]
 
 
 class _Codec(NamedTuple, Generic[T]):

@@ -18,8 +18,9 @@ from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.durable.children import DEPTH_MAX, children_of
 from callboard.core.durable.dependents import dependents_among, dependents_in, mark_id, marks_in, read_states
 from callboard.core.durable.ending import DependentState, Mark, Role, SagaFacts
-from callboard.core.durable.events import AWAITED_MAX, Awaited, WaitKind, event_id, put_awaits
+from callboard.core.durable.events import AWAITED_MAX, Awaited, event_id, put_awaits
 from callboard.core.durable.sleepers import is_asleep
+from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import CodecError
 from callboard.core.execution.run_entries import RETURNED, SAGA_CHECK_MS, TOPIC, put_saga, undone_id
 from callboard.core.kv.kinds import DATA, SAGA, STEP, UNDO

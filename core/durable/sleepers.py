@@ -7,7 +7,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.durable.events import WaitKind
+from callboard.core.durable.steps import WaitKind
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState
 from callboard.core.storage.ids import MEMBER

@@ -6,6 +6,7 @@ with the annotation of the step's function. Nodes that predate typed results get
 
 from __future__ import annotations
 
+from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
 
 from callboard.core.codec import decode, encode
@@ -29,6 +30,16 @@ _NAME_MAX: Final = 200
 _NAMES_SHOWN: Final = 5
 
 Verb = Literal["sleep", "receive", "run", "wait_first", "compensate", "take", "take_many"]
+Primitive = Literal["step", "sleep", "event", "run", "first", "undo", "take"]
+
+
+class WaitKind(IntEnum):
+    """The kind of a job's wait. The numbers are stored, so they never change."""
+
+    TIME = 0
+    EVENT = 1
+    JOB = 2
+    MESSAGE = 3  # stored as an EVENT, so that a leader of version 1.0 wakes the job
 
 
 class FlowOfRun(Protocol):

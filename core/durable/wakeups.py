@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.durable.events import WaitKind, WakeRequest, awaited_in, put_call, waiter_of
+from callboard.core.durable.events import WakeRequest, awaited_in, put_call, waiter_of
+from callboard.core.durable.steps import WaitKind
 from callboard.core.execution.run_entries import SAGA_CHECK_MS, put_saga
 from callboard.core.kv.kinds import AWAITS, EVENT, WAKES
 from callboard.core.kv.values import ABSENT, Change, Drop, Expect, Move, Put, Sweep

@@ -61,7 +61,7 @@ class Run:
         self.timer_s, self.brief_s = self.platform.timer_s, self.platform.brief_s
         self.seen, self.main_task, self.task = [], None, None
         self.source, self.hook = self.call("begin", job.job_id, function)
-        vars(job.report)["model"] = self
+        job.report.model = self
 
     def call(self, method, *arguments):
         return self.platform.call(self, method, arguments)
@@ -259,7 +259,7 @@ def hook(job):
     try:
         yield
     except (Exception, Snooze, *STOPS) as error:
-        if (run := vars(job.report).get("model")) is None:
+        if (run := getattr(job.report, "model", None)) is None:
             raise
         run.call("log_error", repr(error))
         run.reach("raised", str(run.count("hook rolls back") + 1))
@@ -267,7 +267,7 @@ def hook(job):
         if not (run.hook == "swallows" and isinstance(error, STOPS)):
             raise
     else:
-        if run := vars(job.report).get("model"):  # else an earlier run has saved its state and result
+        if run := getattr(job.report, "model", None):  # else an earlier run has saved its state and result
             run.task = run.main_task = None
             run.reach("returned", str(count := run.call("effect", f"hook commits {run.seen}")))
             if run.hook == "fails" and count == 1:

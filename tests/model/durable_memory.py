@@ -209,7 +209,7 @@ class MemoryWorld(World):
     def stop(self, run, *, blocks):
         run.call("reach", *run.point)
         self.wait_until()  # the leader passes a cancel on. Nothing that waits for this job may begin yet.
-        task, engine_run = run.main_task, vars(run.job.report)["run"]
+        task, engine_run = run.main_task, run.job.report.run
         raises = blocks and (task is None or asyncio._get_running_loop() is not None)
         engine_run.stop(threading.get_ident() if raises else None, cancelled=self.is_cancelled(run.job.job_id))
         if raises:

@@ -30,6 +30,7 @@ from callboard.backends.executors.wire import FrameReader, FromTemplate, ToTempl
 from callboard.backends.executors.worker_process.base import ChildSettings
 from callboard.backends.executors.worker_process.main import child_class
 from callboard.backends.executors.worker_process.output import Output, break_down
+from callboard.backends.interpreter.bytecode import names_in
 from callboard.backends.interpreter.inherited_connections import Inherited
 from callboard.backends.system import new_memory
 from callboard.backends.system.linux import open_pidfd
@@ -299,8 +300,7 @@ def _hooks_may_serve() -> bool:
 def _has_durable_job() -> bool:
     """Return True if a job's own code names something that calls the store."""
     targets = [registry.get(name).callee.target for name in registry.names() if name != EVENT_NAME]
-    codes = [getattr(inspect.unwrap(getattr(one, "handle", one)), "__code__", None) for one in targets]
-    return any(code is not None and not _DURABLE_NAMES.isdisjoint(code.co_names) for code in codes)
+    return any(_DURABLE_NAMES & names_in(inspect.unwrap(getattr(one, "handle", one))) for one in targets)
 
 
 def _ignore(*_: object) -> None:

@@ -9,7 +9,7 @@ from contextvars import copy_context
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from callboard.backends.interpreter.process_state import in_loop, loop_suspended
+from callboard.backends.interpreter.process_state import in_loop, loop_suspended, running_loop
 from callboard.core.errors import TimeLimitExceeded
 from callboard.core.job import job_here
 
@@ -48,7 +48,7 @@ class AsyncRunner:
         """
         import asyncio  # noqa: PLC0415 - costs 40 ms, and most apps have no async job
 
-        if asyncio._get_running_loop() is not None and (job_here() is None or not in_loop()):  # noqa: SLF001 - the public one raises
+        if running_loop() is not None and (job_here() is None or not in_loop()):
             with loop_suspended():  # a hook has left it
                 return self.run(awaitable, context)
         if self._runner is not None and self._runner.get_loop().is_closed():  # by a job

@@ -10,7 +10,7 @@ from contextlib import suppress
 from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.backends.executors.engine_port import DurableRun, Execution
+from callboard.backends.executors.engine_port import DurableRun, Execution, RunParts
 from callboard.backends.executors.ports import providers
 from callboard.backends.executors.runs.leftovers import left_running
 from callboard.backends.interpreter.statements import replaces_interruption
@@ -148,12 +148,11 @@ class Run(Execution):
             self.reported = True
             batch.runs.progress(token, fields)
 
-        vars(report)["run"] = self
         is_new = job.first_run and is_fresh(job.id, job.pushed_ms)
         context = JobContext(
             id_after(job.id, self.index - batch.first), token, batch.definition.name, job.queue, job.attempt,
-            job.losses, batch.timeout_s, self.started_ns / NS + batch.timeout_s, options.get("headers", {}), report,
-            options.get("tags", ()), engine.prepare_run(is_new=is_new), options.get("tenant"),
+            job.losses, batch.timeout_s, self.started_ns / NS + batch.timeout_s, options.get("headers", {}),
+            RunParts(self, report), options.get("tags", ()), engine.prepare_run(is_new=is_new), options.get("tenant"),
             job.at_most_once, options.get("serial"),
         )
         first: JobContext = vars(self).setdefault("made", context)

@@ -29,7 +29,7 @@ from callboard.backends.executors.shared_memory import (
 from callboard.backends.executors.wire import ToChild
 from callboard.backends.executors.worker_process.base import COMPLETED, NOT_STARTED, STARTED, ChildBase
 from callboard.backends.executors.worker_process.output import break_down
-from callboard.backends.interpreter.process_state import running_loop, surroundings
+from callboard.backends.interpreter.process_state import running_loop, set_running_loop, surroundings
 from callboard.backends.interpreter.statements import interrupt_statements, limit_behind
 from callboard.backends.interpreter.thread_interrupt import Target
 from callboard.backends.system import SOFT_SIGNAL, WINDOWS, boot_ns, fence, waiting_for
@@ -236,8 +236,8 @@ class AsyncChild(ChildBase):
             self.memory.words[slot.at + INDEX] = 0
         batch.spent_ns.append(end_ns - started_ns)
         del self._busy[slot.number]
-        if asyncio._get_running_loop() is not self._loop:  # noqa: SLF001 - a job changed it; others need it
-            asyncio._set_running_loop(self._loop)  # noqa: SLF001 - as above
+        if running_loop() is not self._loop:  # a job changed it; others need it
+            set_running_loop(self._loop)
         if not self._busy:  # all async jobs share the loop's thread
             surroundings.after_all()
         slot.run = slot.task = None

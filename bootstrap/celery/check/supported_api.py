@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import dis
 import inspect
 from functools import cache
 from importlib import import_module
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.backends.interpreter.bytecode import names_in, only_raises
 from callboard.celery import canvas
 from callboard.celery.app.base import Celery
 from callboard.celery.app.task import Task
@@ -112,7 +112,8 @@ def member_of(holder: Any, name: str) -> Member:
 
 def _refusal(function: object, holder: object) -> str:
     """Return the message of a function that only raises Unsupported, by calling it. Otherwise return ""."""
-    if type(function) is not FunctionType or not function.__module__.startswith(_PACKAGE) or not _only_raises(function):
+    if not (type(function) is FunctionType and function.__module__.startswith(_PACKAGE)
+            and "Unsupported" in names_in(function) and only_raises(function)):
         return ""
     needed = [one for one in inspect.signature(function).parameters.values()
               if one.default is one.empty and one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
@@ -121,13 +122,6 @@ def _refusal(function: object, holder: object) -> str:
     except Unsupported as error:
         return error.message
     return ""
-
-
-@cache
-def _only_raises(function: FunctionType) -> bool:
-    steps = {step.opname for step in dis.get_instructions(function)}
-    return "Unsupported" in function.__code__.co_names and not any(
-        "RETURN" in step or "JUMP" in step or "YIELD" in step for step in steps)
 
 
 def parameters_of(function: Any) -> Mapping[str, inspect.Parameter]:

@@ -1,6 +1,7 @@
 """A call that differs from its history, or is written so that it loses a guarantee, is reported."""
 
 import asyncio
+import copy
 import dataclasses
 import sqlite3
 import uuid
@@ -394,3 +395,12 @@ def test_decorator_that_skips_a_transactional_step_is_named_as_the_cause(lab):
     cached = wraps(callboard.step(ignore, transaction=nullcontext))(lambda: 5)
     lab.start(lambda: current_job().step("s", cached))
     assert "a decorator has skipped it" in lab.queue.job(lab.id).error
+
+
+def test_a_copy_of_the_context_belongs_to_the_same_run(lab):
+    def job():
+        current_job().step("once", lab.do, "first")
+        copy.deepcopy(current_job()).step("once", lab.do, "second")
+
+    assert lab.start(job) == ["failed"]
+    assert "comes twice in this run" in str(lab.queue.job(lab.id).error)
