@@ -1,1 +1,1 @@
-"""Executors, which run a pool's jobs in worker processes ("children"), usually forked by a fork server ("template")."""
+"""Executors, which run a pool's jobs in worker processes, usually forked by a fork server."""

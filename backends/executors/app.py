@@ -25,7 +25,7 @@ def import_app(app: Sequence[str], path: Sequence[str]) -> None:
         app: "package.module" or "path/to/script.py".
         path: Folders to look in behind the working directory and this interpreter's own.
     """
-    here = os.getcwd()  # noqa: PTH109 - pathlib is a tenth of what a template imports, and needed for scripts alone
+    here = os.getcwd()  # noqa: PTH109 - pathlib is a tenth of what a fork server imports, and needed for scripts alone
     if here not in sys.path:
         sys.path.insert(0, here)
     sys.path.extend(folder for folder in path if folder and folder not in sys.path)

@@ -1,4 +1,4 @@
-"""The memory that a node shares with one child: its lease, its slots, and one state byte for each job it holds.
+"""The memory that a node shares with one process: its lease, its slots, and one state byte for each job it holds.
 
 The layout is fixed: 64-bit words, a ring of bytes, and a cell for a small result at each place of the ring. Each word
 has one writer, is aligned and written whole. Cells take memory only once jobs return something. At the end, each slot
@@ -8,18 +8,18 @@ has a cell for the names of its running steps.
 |---|---|---|
 | 0 | node | the lease: instant of CLOCK_BOOTTIME in ns after which no job starts |
 | 1 | node | jobs with an index below this that have not started are taken back |
-| 2 | child | the memory's version, once it is mapped |
-| 3 | child | 1: it has read that it is given up |
-| 4 | child | index of the job that blocks the event loop of all; 0: none was found |
+| 2 | worker process | the memory's version, once it is mapped |
+| 3 | worker process | 1: it has read that it is given up |
+| 4 | worker process | index of the job that blocks the event loop of all; 0: none was found |
 | 5 | node | 1: it will look at the state bytes by itself; 2: and at the cells |
 | 6 | node | the random number in the markers of its programs' output |
-| 7 | child | its CPU time before the running job, in ms |
-| 8 + 6 s | child | slot s: when its job started, in ns |
-| 9 + 6 s | child | slot s: index of its job, or of the last one if that has completed; 0: none |
+| 7 | worker process | its CPU time before the running job, in ms |
+| 8 + 6 s | worker process | slot s: when its job started, in ns |
+| 9 + 6 s | worker process | slot s: index of its job, or of the last one if that has completed; 0: none |
 | 10 + 6 s | node | slot s: index of the job that has overrun |
-| 11 + 6 s | child | slot s: index of the job whose own code has begun |
-| 12 + 6 s | child | slot s: index of the job whose time limit its steps have extended |
-| 13 + 6 s | child | slot s: by how much, in ms |
+| 11 + 6 s | worker process | slot s: index of the job whose own code has begun |
+| 12 + 6 s | worker process | slot s: index of the job whose time limit its steps have extended |
+| 13 + 6 s | worker process | slot s: by how much, in ms |
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 RING: Final = 4_096
-"""The ring buffer's size: a power of two above the number of jobs that a child may hold."""
+"""The ring buffer's size: a power of two above the number of jobs that a worker process may hold."""
 MASK: Final = RING - 1
 LEASE: Final = 0
 REVOKED: Final = 1
@@ -68,7 +68,7 @@ MEMORY_BYTES: Final = _STEPS_AT + SLOTS_MAX * _STEPS.size
 
 
 class SharedState:
-    """Both sides' view of one child's memory.
+    """Both sides' view of one worker process's memory.
 
     Attributes:
         words: The 64-bit words.
@@ -153,13 +153,13 @@ def let_go(place: int | str) -> None:
         os.close(place)
 
 
-class ChildFiles(NamedTuple):
-    """The socket, shared memory and pipes between a node and one child.
+class ProcessFiles(NamedTuple):
+    """The socket, shared memory and pipes between a node and one worker process.
 
     Attributes:
         sock, memory, stdout, stderr: The node's ends.
-        child_sock: The child's end of the socket; None: it has that already.
-        child_fds: All that a forked child gets: socket, memory, stdout, stderr.
+        child_sock: The worker process's end of the socket; None: it has that already.
+        child_fds: All that a forked worker process gets: socket, memory, stdout, stderr.
     """
 
     sock: socket.socket
@@ -173,11 +173,11 @@ class ChildFiles(NamedTuple):
 class Barrier:
     """A memory barrier on all CPUs that run our processes, from one side only (Linux' membarrier).
 
-    The node stores `revoked` and then loads a job's state; a child stores the state and then loads `revoked`. The node
-    takes a job back only if it sees QUEUED after the barrier, and then the child is sure to see `revoked`: so a job
-    that was taken back never starts, and the child pays nothing for it.
+    The node stores `revoked` and then loads a job's state; a process stores the state and then loads `revoked`. The
+    node takes a job back only if it sees QUEUED after the barrier, and then the process is sure to see `revoked`: so a
+    job that was taken back never starts, and the worker process pays nothing for it.
 
-    On other systems both sides order their own accesses (`fence`), which costs children a microsecond
+    On other systems both sides order their own accesses (`fence`), which costs worker processes a microsecond
     a job.
     """
 

@@ -1,4 +1,4 @@
-"""The node's shutdown signal to all its children: one descriptor that becomes readable and stays so."""
+"""The node's shutdown signal to all its worker processes: one descriptor that becomes readable and stays so."""
 
 from __future__ import annotations
 

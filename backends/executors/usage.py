@@ -1,4 +1,4 @@
-"""Measurement of long runs. A child measures at their end; the node meanwhile, in case the child dies."""
+"""Measurement of long runs. A process measures at their end; the node meanwhile, in case the process dies."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _RESTART_NS: Final = 50_000_000
 
 
 class OwnUsage:
-    """The measurement within a child that runs one job at a time."""
+    """The measurement within a worker process that runs one job at a time."""
 
     def __init__(self, memory: SharedState, channel: Channel) -> None:
         """Start without a measurement."""
@@ -60,7 +60,7 @@ def _own_cpu_ms() -> int:
 
 
 class UsageWatch:
-    """The node's readings of one child.
+    """The node's readings of one worker process.
 
     Attributes:
         due_s: The time of the next reading.
@@ -100,6 +100,6 @@ class UsageWatch:
         return ChildEvent(EVENT, pid, span.token, {"of_job": span.job.id, **self._fields.get(span.token, {})})
 
     def add_programs(self, event: ChildEvent) -> None:
-        """Raise the peak in a child's own report to that of its programs, which only the node has seen."""
+        """Raise the peak in a worker process's own report to that of its programs, which only the node has seen."""
         if event.token and event.token in self._fields and isinstance(own := event.fields.get("peak_bytes"), int):
             event.fields["peak_bytes"] = max(own, self._fields[event.token].get("peak_bytes", 0))

@@ -31,7 +31,7 @@ class Timeout:
     """A timer of `asyncio.timeout`, `wait_for`, `wait` or `as_completed`.
 
     Attributes:
-        key: Its name in the job's memory; empty until it is seen around a step or a wait.
+        key: Its name in the job's history; empty until it is seen around a step or a wait.
         names: The steps and waits that it was seen around.
         is_named: Its key is final.
         until_ms: Its stored deadline.

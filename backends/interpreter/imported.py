@@ -1,4 +1,4 @@
-"""Access to modules that a child does not import itself, but must clean up after if a job did."""
+"""Access to modules that a worker process does not import itself, but must clean up after if a job did."""
 
 from __future__ import annotations
 

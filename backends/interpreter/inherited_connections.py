@@ -1,7 +1,7 @@
-"""Connections that the app opened while it was imported: children of one template must not share them.
+"""Connections that the app opened while it was imported: worker processes of one fork server must not share them.
 
-Two processes on one connection get each other's replies. So before forking, the template closes the connections of
-known libraries in a way that lets each child reconnect on demand. The node warns about the rest.
+Two processes on one connection get each other's replies. So before forking, the fork server closes the connections of
+known libraries in a way that lets each worker process reconnect on demand. The node warns about the rest.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ class Inherited:
         self._cut: set[int] = set()
 
     def close(self, own: Iterable[int]) -> list[str]:
-        """Close the connections of known libraries. The template calls this after importing the app.
+        """Close the connections of known libraries. The fork server calls this after importing the app.
 
         Args:
             own: Descriptors of the executor itself.
 
         Returns:
-            The addresses and SQLite files of connections that children will still share.
+            The addresses and SQLite files of connections that worker processes will still share.
         """
         with os.scandir("/proc/self/fd") as entries:
             numbers = {int(entry.name) for entry in entries} - {*own}
@@ -56,7 +56,7 @@ class Inherited:
         return sorted({*filter(None, map(_peer_of, numbers - self._cut)), *self._files})[:_NAMED_MAX]
 
     def reopen(self) -> None:
-        """Reconnect, before a child's first job, connections that can't do so themselves. Raises driver errors."""
+        """Reconnect, before a process's first job, connections that can't do so themselves. Raises driver errors."""
         for reopen in self._to_reopen:
             reopen()
 
@@ -156,7 +156,7 @@ def _invalidate(connection: Any) -> None:
 def _dispose(engine: Any) -> None:
     database = str(engine.url.database or ":memory:") + str(engine.url.query)
     if engine.dialect.name == "sqlite" and (":memory:" in database or "'memory'" in database):
-        return  # its tables are in this process's memory, of which each child has a copy
+        return  # its tables are in this process's memory, of which each worker process has a copy
     engine.dispose(close=not engine.dialect.is_async)  # connections of a loop that has ended can only be dropped
 
 

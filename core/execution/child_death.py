@@ -16,7 +16,7 @@ _STOPS: Final = frozenset({-1, -2, -15})
 
 
 class SlotState(IntEnum):
-    """A job's state in a worker process: one byte of shared memory. The node writes COLLECTED, the child the rest."""
+    """A job's state in a worker process: one byte of shared memory. The node writes COLLECTED, the process the rest."""
 
     QUEUED = 0
     STARTED = 1
@@ -24,7 +24,7 @@ class SlotState(IntEnum):
     REPORTED = 3  # its end is sent as a frame
     COLLECTED = 4
     RETURNED = 5  # completed, with its result in shared memory
-    PASSED = 6  # the node recalled it, and the child has skipped it
+    PASSED = 6  # the node recalled it, and the worker process has skipped it
 
 
 class DeathOutcomes(NamedTuple):
@@ -33,7 +33,7 @@ class DeathOutcomes(NamedTuple):
     Attributes:
         completed: Jobs that had completed.
         ended: Jobs that were running, and how each ended.
-        waiting: Jobs that never started, in order, for another child to run.
+        waiting: Jobs that never started, in order, for another worker process to run.
     """
 
     completed: tuple[int, ...]
@@ -42,7 +42,7 @@ class DeathOutcomes(NamedTuple):
 
 
 def may_be_a_stop(status: int | None) -> bool:
-    """Return True if a child may have died because a service manager signalled all of its node's processes to stop.
+    """Return True if a process may have died because a service manager signalled all of its node's processes to stop.
 
     Args:
         status: The exit status, negative for a signal. None if it died with the fork server, which the signal ends too.
@@ -61,11 +61,11 @@ def fates(
     """Decide the outcomes of the jobs whose ends were not reported.
 
     Args:
-        states: Each job's SlotState by index, in order, read after the child's death.
+        states: Each job's SlotState by index, in order, read after the worker process's death.
         overran: Jobs whose timeout caused the kill.
         cancelled: Jobs whose cancellation caused the kill.
-        interrupted: The child was killed because its node stopped.
-        displaced: The child was killed because of a job that has since ended.
+        interrupted: The worker process was killed because its node stopped.
+        displaced: The worker process was killed because of a job that has since ended.
     """
     completed = tuple(index for index, state in states.items() if state == SlotState.COMPLETED)
     # An invalid byte counts as started, so that each job ends whatever user code wrote there.

@@ -1,13 +1,13 @@
 """Placement of waiting jobs on worker processes.
 
-Jobs are placed in order. Each goes to a free slot, or else to the child that is expected to have one first, if that is
-within about 20 ms. So a batch never starves behind a long job. A `careful` job needs a free slot, and nothing queues
-behind it in that child. A job that previously lost a node or a neighbour gets an empty child to itself.
+Jobs are placed in order. Each goes to a free slot, or else to the process that is expected to have one first, if that
+is within about 20 ms. So a batch never starves behind a long job. A `careful` job needs a free slot, and nothing queues
+behind it in that process. A job that previously lost a node or a neighbour gets an empty process to itself.
 
-If the first job can't be placed, the others wait too. Either no child has capacity for them, or they would starve a job
-that needs an empty child.
+If the first job can't be placed, the others wait too. Either no process has capacity for them, or they would starve a
+job that needs an empty worker process.
 
-Similar jobs are divided by count, and each child gets a contiguous share, so their completions arrive as ranges.
+Similar jobs are divided by count, and each process gets a contiguous share, so their completions arrive as ranges.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Need(IntEnum):
     CHILD = 2  # it runs alone in its worker process
 
 
-class ChildLoad(NamedTuple):
+class ProcessLoad(NamedTuple):
     """The load of a worker process that accepts jobs.
 
     Attributes:
@@ -51,27 +51,27 @@ class ChildLoad(NamedTuple):
 
 
 def place(
-    pending: Iterable[tuple[float, Need, int]], children: Sequence[ChildLoad], ahead_max_s: float = AHEAD_MAX_S,
+    pending: Iterable[tuple[float, Need, int]], processes: Sequence[ProcessLoad], ahead_max_s: float = AHEAD_MAX_S,
 ) -> list[tuple[int, int]]:
-    """Place the first waiting jobs, and return (child index, job count) pairs in job order. The rest keep waiting.
+    """Place the first waiting jobs, and return (process index, job count) pairs in job order. The rest keep waiting.
 
     Args:
         pending: Groups of jobs, as (expected seconds per job or UNKNOWN, requirement, count). A group of several jobs
             always has `Need.ROOM`.
-        children: The children that accept jobs now, excluding those reserved for one job.
-        ahead_max_s: The longest expected wait allowed in a child without a free slot.
+        processes: The worker processes that accept jobs now, excluding those reserved for one job.
+        ahead_max_s: The longest expected wait allowed in a worker process without a free slot.
     """
-    loads = _Loads(children, ahead_max_s)
+    loads = _Loads(processes, ahead_max_s)
     placed: list[tuple[int, int]] = []
     for expected_s, need, jobs in pending:
         if jobs == 1:
-            given = loads.give_child() if need is Need.CHILD else loads.give(expected_s, need, 1)
+            given = loads.give_process() if need is Need.CHILD else loads.give(expected_s, need, 1)
             if given is None:
                 break
             placed.append(given)
             continue
         shares: dict[int, int] = {}
-        left, step = jobs, -(-jobs // max(len(children), 1))
+        left, step = jobs, -(-jobs // max(len(processes), 1))
         while left and (given := loads.give(expected_s, need, min(step, left))) is not None:
             shares[given[0]] = shares.get(given[0], 0) + given[1]
             left -= given[1]
@@ -82,17 +82,17 @@ def place(
 
 
 class _Loads:
-    """A heap of children, with the one that gets the next job on top."""
+    """A heap of worker processes, with the one that gets the next job on top."""
 
-    def __init__(self, children: Sequence[ChildLoad], ahead_max_s: float) -> None:
-        self._children = children
+    def __init__(self, processes: Sequence[ProcessLoad], ahead_max_s: float) -> None:
+        self._processes = processes
         self._ahead_max_s = ahead_max_s
-        self._work_s = [load.work_s for load in children]
-        self._heap = [(_key(*load), load.held, position) for position, load in enumerate(children) if load.slots > 0]
+        self._work_s = [load.work_s for load in processes]
+        self._heap = [(_key(*load), load.held, position) for position, load in enumerate(processes) if load.slots > 0]
         heapq.heapify(self._heap)
 
-    def give_child(self) -> tuple[int, int] | None:
-        """Reserve an empty child for one job, or return None if there is none."""
+    def give_process(self) -> tuple[int, int] | None:
+        """Reserve an empty worker process for one job, or return None if there is none."""
         empty = next((entry for entry in self._heap if entry[1] == 0), None)
         if empty is None:
             return None
@@ -101,14 +101,14 @@ class _Loads:
         return empty[2], 1
 
     def give(self, expected_s: float, need: Need, most: int) -> tuple[int, int] | None:
-        """Give up to `most` jobs to the next child. Return its index and the count, or None if all are full."""
+        """Give up to `most` jobs to the next process. Return its index and the count, or None if all are full."""
         heap = self._heap
         while heap and heap[0][1] >= HELD_MAX:
             heapq.heappop(heap)
         if not heap or heap[0][0] > (_FREE if need else self._ahead_max_s):
             return None
         _, held, position = heap[0]
-        slots, work_s, jobs = self._children[position].slots, self._work_s[position], 1
+        slots, work_s, jobs = self._processes[position].slots, self._work_s[position], 1
         if most > 1:
             most = min(most, HELD_MAX - held)
             jobs = min(most, slots - held) if held < slots else self._fit(slots, held, work_s, expected_s, most)
@@ -117,13 +117,13 @@ class _Loads:
         return position, jobs
 
     def _fit(self, slots: int, held: int, work_s: float, expected_s: float, most: int) -> int:
-        """Return the number of jobs that may queue in a child that has capacity for at least one."""
+        """Return the number of jobs that may queue in a worker process that has capacity for at least one."""
         return bisect_right(range(most), self._ahead_max_s, 1,
                             key=lambda before: _key(slots, held + before, work_s + before * expected_s))
 
 
 def _key(slots: int, held: int, work_s: float) -> float:
-    """Return a child's sort key: lowest with a free slot, else the expected seconds until a new job could start.
+    """Return a process's sort key: lowest with a free slot, else the expected seconds until a new job could start.
 
     With several slots, the first one becomes free after only a fraction of a job's duration.
     """

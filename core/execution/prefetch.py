@@ -15,15 +15,15 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 AHEAD_MAX_S: Final = 0.020
-"""The most expected work, in seconds, behind which another job may queue in a child."""
+"""The most expected work, in seconds, behind which another job may queue in a worker process."""
 SHARED_COMMITS_S: Final = 0.25
 """The least work to prefetch while steps queue for their node's commits."""
 SUPPLY_MAX_S: Final = 1.0
 """The most work that a pool prefetches, in seconds. A more urgent job has to wait behind it."""
 HELD_MAX: Final = 2_000
-"""The maximum number of jobs in one child, running or waiting."""
+"""The maximum number of jobs in one worker process, running or waiting."""
 PREFETCH_MAX: Final = 2_000
-"""The maximum number of jobs waiting in a pool's children. A node's death would needlessly charge each a loss."""
+"""The maximum number of jobs waiting in a pool's processes. A node's death would needlessly charge each a loss."""
 OVERHEAD_S: Final = 0.000_010
 """The minimum cost of a job, in seconds. It bounds the number of prefetched no-op jobs."""
 TAKE_MAX_BYTES: Final = 8 << 20
@@ -113,16 +113,16 @@ class Expectations:
         """Return the expected seconds between completions with this many busy slots, or None if unknown."""
         return None if self._mix is None or slots < 1 else self._mix.value / slots
 
-    def room(self, children: int, slots: int, ahead_s: float = AHEAD_MAX_S) -> int:
+    def room(self, processes: int, slots: int, ahead_s: float = AHEAD_MAX_S) -> int:
         """Return the number of jobs to prefetch: `ahead_s` of work for each slot, by recent durations.
 
         Large arguments lower it, since they wait in the node's memory.
         """
-        if self._mix is None or children < 1:
+        if self._mix is None or processes < 1:
             return 0
-        lanes = max(slots, children)
+        lanes = max(slots, processes)
         fit = int(TAKE_MAX_BYTES / max(self._body_bytes.value, 1.0))
-        return min(int(ahead_s / self._mix.value * lanes), children * HELD_MAX, PREFETCH_MAX, fit)
+        return min(int(ahead_s / self._mix.value * lanes), processes * HELD_MAX, PREFETCH_MAX, fit)
 
 
 class Supply:

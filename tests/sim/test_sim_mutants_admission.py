@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.leader import admission as leading
+from callboard.actors.leader import admission as leader_admission
 from callboard.core.limits import admission, start_permits
 from callboard.core.limits.admission import Admission
 from callboard.core.limits.key_capacity import KeyCapacity, RateWindow
@@ -36,7 +36,7 @@ def rule_3_one_key_with_room_is_enough(patch):
 
 
 def rule_6_the_leader_never_polls(patch):
-    patch(leading.AdmissionControl, "_sweep", lambda self, *_: self._keys.unchecked.clear() or [])
+    patch(leader_admission.AdmissionControl, "_sweep", lambda self, *_: self._keys.unchecked.clear() or [])
 
 
 def what_waits_for_a_key_holds_up_others(patch):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simmutants import SEEDS, each, expect_caught
 
-from callboard.actors.leader import wakeups as acting
+from callboard.actors.leader import wakeups as leader_wakeups
 from callboard.backends.durable import job_waits
 from callboard.backends.durable.event_waits import Receive
 from callboard.backends.durable.job_waits import JobWaits
@@ -40,7 +40,7 @@ def a_call_does_not_stay_for_who_runs(patch):
 
 
 def a_call_does_not_stay_for_who_has_just_fallen_asleep(patch):
-    patch(acting, "stays", lambda jobs, _refused, seen: any(seen.states.get(job) is S.RUNNING for job in jobs))
+    patch(leader_wakeups, "stays", lambda jobs, _refused, seen: any(seen.states.get(job) is S.RUNNING for job in jobs))
 
 
 def an_event_goes_when_it_was_used(patch):
@@ -70,14 +70,14 @@ def a_woken_job_does_not_check_the_time(patch):
 def who_was_cancelled_is_woken(patch):
     woken = {(S.CANCELLED, Step.HANDLE, Event.WAKE): Transition(S.READY, due=Due.NOW)}
     patch(lifecycle, "_INDEX", lifecycle._INDEX | woken)
-    seen = acting._seen
+    seen = leader_wakeups._seen
 
     def as_if_asleep(*what):
         found = seen(*what)
         states = {job: S.DELAYED if one is S.CANCELLED else one for job, one in found.states.items()}
         return found._replace(states=states)
 
-    patch(acting, "_seen", as_if_asleep)
+    patch(leader_wakeups, "_seen", as_if_asleep)
 
 
 MUTANTS = (

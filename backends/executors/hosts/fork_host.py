@@ -1,4 +1,4 @@
-"""The node's side of the fork server ("template") and its children: their startup and exits."""
+"""The node's side of the fork server and its worker processes: their startup and exits."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ from callboard.backends.executors.hosts.fd_channel import FdChannel
 from callboard.backends.executors.hosts.host_base import WHY_MAX, HostBase
 from callboard.backends.executors.hosts.lifecycle_hooks import TAIL_LINES, why_not_imported
 from callboard.backends.executors.options import THREAD_VARIABLES
-from callboard.backends.executors.pools.link import ChildLink
-from callboard.backends.executors.shared_memory import MEMORY_BYTES, Barrier, ChildFiles, SharedState
+from callboard.backends.executors.pools.link import ProcessLink
+from callboard.backends.executors.shared_memory import MEMORY_BYTES, Barrier, ProcessFiles, SharedState
 from callboard.backends.executors.stop_signal import NodeStopSignal
-from callboard.backends.executors.wire import FromTemplate, ToTemplate
+from callboard.backends.executors.wire import FromForkServer, ToForkServer
 from callboard.backends.executors.worker_process.raw_output import RawOutput
 from callboard.backends.job_secrets import hide
 from callboard.backends.system import new_memory
@@ -41,12 +41,12 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.hosts.io_loop import IoLoop, Timer
     from callboard.backends.executors.options import ExecutorOptions, Kind
-    from callboard.backends.executors.pools.pool_context import ChildOwner
-    from callboard.backends.executors.worker_process.base import ChildSettings
+    from callboard.backends.executors.pools.pool_context import ProcessOwner
+    from callboard.backends.executors.worker_process.base import ProcessSettings
     from callboard.backends.job_secrets import Secrets
     from callboard.core.ports import Clock
 
-_TEMPLATE: Final = "callboard.backends.executors.hosts.fork_server"
+_FORK_SERVER: Final = "callboard.backends.executors.hosts.fork_server"
 _EFFECT_OF_THREADS: Final = {
     "spawn": "each worker process imports the app and runs on_node_start again: start these threads in on_child_start, "
              "or choose a --start-method",
@@ -60,15 +60,15 @@ _ASKED_MAX: Final = 100
 _POLL_S: Final = 0.01
 _BACKOFF_S: Final = (0.1, 10.0)
 REST_S: Final = (1.0, 60.0)
-"""Seconds for which an only child must be healthy before the template is unloaded: the first child, later ones."""
+"""Seconds for which an only process must be healthy before the fork server is unloaded: the first, later ones."""
 _SPARE: Final = 200
-"""File descriptors held in reserve: the store and the cluster need some, and each starting child one more."""
+"""File descriptors held in reserve: the store and the cluster need some, and each starting worker process one more."""
 _ORPHANS_POLL_S: Final = 10.0
 
 
-def start_template(variables: Mapping[str, str],
-                   secrets: Secrets) -> tuple[subprocess.Popen[bytes], socket.socket, int]:
-    """Start the template. It is signalled to exit when the calling thread ends.
+def start_fork_server(variables: Mapping[str, str],
+                      secrets: Secrets) -> tuple[subprocess.Popen[bytes], socket.socket, int]:
+    """Start the fork server. It is signalled to exit when the calling thread ends.
 
     Returns its process, our end of its socket, and the reading end of its output. Raises OSError, and nothing is left
     open then.
@@ -84,7 +84,7 @@ def start_template(variables: Mapping[str, str],
         ours.callback(os.close, output)
         its.callback(os.close, its_output)
         process = subprocess.Popen(  # noqa: S603 - our own interpreter, our own module
-            [sys.executable, "-P", "-m", _TEMPLATE, str(its_sock.fileno()), str(os.getpid()),
+            [sys.executable, "-P", "-m", _FORK_SERVER, str(its_sock.fileno()), str(os.getpid()),
              str(raise_file_limit())],
             pass_fds=[its_sock.fileno()], stdin=subprocess.DEVNULL, stdout=its_output, stderr=its_output,
             env=environment, start_new_session=True,
@@ -93,24 +93,24 @@ def start_template(variables: Mapping[str, str],
     return process, sock, output
 
 
-class TemplateHost(HostBase):
+class ForkHost(HostBase):
     """`callboard.core.ports.ExecutorHost` on Linux: see `HostBase`."""
 
     def __init__(self, app: tuple[str, ...], kind: Kind, options: ExecutorOptions, clock: Clock) -> None:
         """Create the host without starting anything. Raises UnknownOption for an unknown kind."""
         super().__init__(app, kind, options, clock)
-        self._warm = False  # there is a template that has imported the app
+        self._warm = False  # there is a fork server that has imported the app
         self._resting: dict[int, Guard] = {}
-        self._rests = False  # the template is unloaded, and none is needed
+        self._rests = False  # the fork server is unloaded, and none is needed
         self._may_rest = False
         self._well_since_s = 0.0
         self._replaced = False
         self._barrier = Barrier()
         self._sign: NodeStopSignal | None = None
         self._idents = itertools.count(1)
-        self._links: dict[int, tuple[ChildOwner, ChildLink]] = {}
+        self._links: dict[int, tuple[ProcessOwner, ProcessLink]] = {}
         self._asked: set[int] = set()
-        self._doomed: deque[ChildLink] = deque()
+        self._doomed: deque[ProcessLink] = deque()
         self._dying: set[int] = set()
         self._process: subprocess.Popen[bytes] | None = None
         self._channel: FdChannel | None = None
@@ -153,12 +153,12 @@ class TemplateHost(HostBase):
 
     @property
     def may_fork(self) -> bool:
-        """True if another child may be requested. Kills go first. Pools are tended again when this changes."""
+        """True if another worker process may be requested. Kills go first. Pools are tended again when this changes."""
         return self._warm and not self._doomed and len(self._asked) < _ASKED_MAX
 
-    def new_link(self, owner: ChildOwner, slots: int) -> ChildLink:
-        """Return a link to a child that is still to be forked. Raises OSError."""
-        link = ChildLink(next(self._idents), slots, self.io_loop, self._barrier, open_files())
+    def new_link(self, owner: ProcessOwner, slots: int) -> ProcessLink:
+        """Return a link to a worker process that is still to be forked. Raises OSError."""
+        link = ProcessLink(next(self._idents), slots, self.io_loop, self._barrier, open_files())
         self._links[link.ident] = (owner, link)
         return link
 
@@ -167,16 +167,16 @@ class TemplateHost(HostBase):
         if self._sign is not None:
             self._sign.show()
 
-    def fork(self, link: ChildLink, settings: ChildSettings) -> None:
-        """Ask the template to fork a child. Runs in the I/O thread."""
+    def fork(self, link: ProcessLink, settings: ProcessSettings) -> None:
+        """Ask the fork server to fork a worker process. Runs in the I/O thread."""
         self._asked.add(link.ident)
         if self._sign is not None:
-            wanted = sum(pool.children.wanted for pool in self._pools)
-            self._send(ToTemplate.FORK, link.ident, list(settings), wanted, fds=(*link.child_fds, self._sign.fd))
+            wanted = sum(pool.processes.wanted for pool in self._pools)
+            self._send(ToForkServer.FORK, link.ident, list(settings), wanted, fds=(*link.child_fds, self._sign.fd))
         link.close_child_fds()
 
-    def kill(self, link: ChildLink) -> None:
-        """Kill a child and its descendants. Runs in the I/O thread."""
+    def kill(self, link: ProcessLink) -> None:
+        """Kill a worker process and its descendants. Runs in the I/O thread."""
         if link.ident in self._resting:
             self._resting[link.ident].signal(signal.SIGKILL)
             return
@@ -190,16 +190,16 @@ class TemplateHost(HostBase):
             link = self._doomed.popleft()
             if not link.dead:
                 self._dying.add(link.ident)
-                self._send(ToTemplate.KILL, link.pid)
+                self._send(ToForkServer.KILL, link.pid)
         if not self._doomed:
             self.io_loop.call(self._tend)
 
-    def signal(self, link: ChildLink, number: int) -> None:
-        """Signal only the child itself. Runs in the I/O thread."""
+    def signal(self, link: ProcessLink, number: int) -> None:
+        """Signal only the worker process itself. Runs in the I/O thread."""
         if link.ident in self._resting:
             self._resting[link.ident].signal(number)
             return
-        self._send(ToTemplate.SIGNAL, link.pid, number)
+        self._send(ToForkServer.SIGNAL, link.pid, number)
 
     def _send(self, *parts: object, fds: tuple[int, ...] = ()) -> None:
         if self._channel is None:
@@ -209,19 +209,19 @@ class TemplateHost(HostBase):
         except OSError:
             self._down()
 
-    # The template -----------------------------------------------------------------------------------------------------
+    # The fork server --------------------------------------------------------------------------------------------------
 
     def _launch(self) -> None:
         if self._stopping:
             return
         self._why = ""
         try:
-            self._process, ours, output_fd = start_template(self.options.variables, self.options.secrets)
+            self._process, ours, output_fd = start_fork_server(self.options.variables, self.options.secrets)
         except OSError as error:
             self._failed(f"its process could not be started: {in_words(error)}", crowded=is_crowded(error))
             self._launch_again()
             return
-        self.template_pid = self._process.pid
+        self.fork_server_pid = self._process.pid
         ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, _timeval(_SEND_S))
         self._channel = FdChannel(ours)
         self._tail = []
@@ -230,19 +230,19 @@ class TemplateHost(HostBase):
         self._outputs.append(output)
         output.start()
         self.io_loop.watch(ours.fileno(), self._on_readable)
-        self._send(ToTemplate.BEGIN, self.source, self.options.start_method)
+        self._send(ToForkServer.BEGIN, self.source, self.options.start_method)
         if self._imported.is_set():  # else `start` keeps the time
             channel = self._channel
             self.io_loop.later(self.clock.boot_s() + self.options.start_timeout_s, lambda: self._time_out(channel))
 
     def _time_out(self, channel: FdChannel) -> None:
-        """Replace a restarted template that is still importing the app."""
+        """Replace a restarted fork server that is still importing the app."""
         if channel is self._channel and not self._warm:
             self._failed(self.options.too_slow)
             self._down()
 
     def _log_output(self, lines: list[str], _dropped: int) -> None:
-        """Log the template's output and keep its tail, which may be the only explanation of a failed import."""
+        """Log the fork server's output and keep its tail, which may be the only explanation of a failed import."""
         self._tail = (self._tail + lines)[-TAIL_LINES:]
         for line in lines:
             self._log_event("job.output", stream="stderr", line=line)
@@ -259,20 +259,20 @@ class TemplateHost(HostBase):
 
     def _obey(self, message: list[Any]) -> None:
         match message:
-            case [FromTemplate.READY, specs, str(method), threads, bool(may_rest)]:
+            case [FromForkServer.READY, specs, str(method), threads, bool(may_rest)]:
                 self._may_rest = may_rest and self.kind != "process" and self.options.recycle_jobs is None
                 self._ready(specs, method, threads)
-            case [FromTemplate.FAILED, [str(kind), str(text), str(traceback)]]:
+            case [FromForkServer.FAILED, [str(kind), str(text), str(traceback)]]:
                 self._failed(why_not_imported(kind, text, traceback), kind)
-            case [FromTemplate.LOG, "template.connections_shared" as event, {"connections": str(connections)}]:
+            case [FromForkServer.LOG, "template.connections_shared" as event, {"connections": str(connections)}]:
                 self._log_event(event, connections=connections[:WHY_MAX])
-            case [FromTemplate.LOG, "template.warning" as event, {"text": str(text)}]:
+            case [FromForkServer.LOG, "template.warning" as event, {"text": str(text)}]:
                 self._log_event(event, text=text[:WHY_MAX])
-            case [FromTemplate.FORKED, int(ident), int(pid), int(fds)]:
+            case [FromForkServer.FORKED, int(ident), int(pid), int(fds)]:
                 self._forked(ident, pid, fds)
-            case [FromTemplate.NOT_FORKED, int(ident), str(why)]:
+            case [FromForkServer.NOT_FORKED, int(ident), str(why)]:
                 self._exited(ident, None, why)
-            case [FromTemplate.EXITED, int(ident), int(_), int(status)]:
+            case [FromForkServer.EXITED, int(ident), int(_), int(status)]:
                 self._exited(ident, status)
             case _:
                 self._down()
@@ -302,7 +302,7 @@ class TemplateHost(HostBase):
                 self.io_loop.call(self._tend)
 
     def _failed(self, why: str, kind: str = "", *, crowded: bool = False) -> None:
-        """Record that the template failed to start."""
+        """Record that the fork server failed to start."""
         self._why = self.start_error = why[:WHY_MAX]
         super()._failed(self._why, kind, crowded=crowded)
 
@@ -328,7 +328,7 @@ class TemplateHost(HostBase):
         self._kill_next()
 
     def _down(self) -> None:
-        """Handle the template's death. Its children are dead too, or are about to be."""
+        """Handle the fork server's death. Its worker processes are dead too, or are about to be."""
         channel, self._channel = self._channel, None
         if channel is None or self._process is None:
             return
@@ -351,14 +351,14 @@ class TemplateHost(HostBase):
                 self._orphaned(ident, link)
 
     def _launch_again(self, status: int = 0) -> None:
-        """Log the template's exit, and restart it with backoff."""
+        """Log the fork server's exit, and restart it with backoff."""
         end: dict[str, str | float] = {"reason": self._why} if self._why else {"status": status}
         self._log_event("template.died", **end)
         self._pause_s = next_pause_s(self._pause_s, *_BACKOFF_S)
         self.io_loop.later(self.clock.boot_s() + self._pause_s, self._launch)
 
-    def _orphaned(self, ident: int, link: ChildLink) -> None:
-        """Await, by its pidfd, the exit of a child that the system kills because its template died."""
+    def _orphaned(self, ident: int, link: ProcessLink) -> None:
+        """Await, by its pidfd, the exit of a worker process that the system kills because its fork server died."""
         if not link.pid:
             self._exited(ident, None)
             return
@@ -370,7 +370,7 @@ class TemplateHost(HostBase):
             self._poll_death(ident, link.pid)
 
     def _poll_death(self, ident: int, pid: int) -> None:
-        """Poll for a child's exit, on a system without pidfds."""
+        """Poll for a worker process's exit, on a system without pidfds."""
         try:
             os.kill(pid, 0)
         except (ProcessLookupError, PermissionError):  # gone; or the pid is another user's by now
@@ -379,21 +379,21 @@ class TemplateHost(HostBase):
             self.io_loop.later(self.clock.boot_s() + _POLL_S, lambda: self._poll_death(ident, pid))
 
     def _send_stop(self) -> None:
-        self._send(ToTemplate.STOP)
+        self._send(ToForkServer.STOP)
         for guard in self._resting.values():
             guard.stop()
 
-    # Unloading an idle template ---------------------------------------------------------------------------------------
+    # Unloading an idle fork server ------------------------------------------------------------------------------------
 
     def _rest(self) -> None:
-        """Unload the template once its only child has been healthy for a while. Its process becomes the guard."""
+        """Unload the fork server once its only worker process has been healthy for a while. It becomes the guard."""
         now_s = self.clock.boot_s()
-        link = self._only_child()
+        link = self._only_process()
         if link is None:
             self._well_since_s = now_s
         if link is None or now_s - self._well_since_s < REST_S[self._replaced]:
             return
-        self._send(ToTemplate.REST)
+        self._send(ToForkServer.REST)
         if self._process is None or self._channel is None:
             return
         guard = Guard(self._process, self._channel, self._outputs, link, self.io_loop, self.clock)
@@ -402,23 +402,23 @@ class TemplateHost(HostBase):
         self._resting[link.ident] = guard
         guard.watch(lambda status: self._exited(link.ident, status), lambda status: self._unguarded(link, status))
 
-    def _only_child(self) -> ChildLink | None:
-        """Return the only child, if it is working and no more are wanted."""
+    def _only_process(self) -> ProcessLink | None:
+        """Return the only worker process, if it is working and no more are wanted."""
         if not (self._may_rest and self._warm and len(self._links) == 1) or self._asked or self._doomed or self._dying:
             return None
         ((_, link),) = self._links.values()
-        if sum(pool.children.wanted for pool in self._pools) != 1 or link.pidfd < 0:
+        if sum(pool.processes.wanted for pool in self._pools) != 1 or link.pidfd < 0:
             return None
         return link if link.ready and not (link.draining or link.killed_for or link.recycle or link.dead) else None
 
     def wake(self) -> None:
-        """Start a new template if the last was unloaded. Pools keep requesting jobs, which wait for the import."""
+        """Start a new fork server if the last was unloaded. Pools keep requesting jobs, which wait for the import."""
         if self._rests:
             self._rests, self._replaced = False, True
             self._launch()
 
-    def _unguarded(self, link: ChildLink, status: int) -> None:
-        """Handle a guard's exit, which follows its child's unless the guard was killed."""
+    def _unguarded(self, link: ProcessLink, status: int) -> None:
+        """Handle a guard's exit, which follows its worker process's unless the guard was killed."""
         del self._resting[link.ident]
         if link.ident in self._links:
             self._log_event("template.died", status=status)
@@ -440,8 +440,8 @@ def _timeval(seconds: float) -> bytes:
 
 # The file descriptors of a worker process: each takes five of those that its node may have open.
 
-def open_files() -> ChildFiles:
-    """Open a child's socket, shared memory and pipes. On OSError, nothing is left open."""
+def open_files() -> ProcessFiles:
+    """Open a worker process's socket, shared memory and pipes. On OSError, nothing is left open."""
     with ExitStack() as opened:
         sock, child_sock = [opened.enter_context(end) for end in socket.socketpair()]
         child_memory = new_memory(MEMORY_BYTES)
@@ -452,7 +452,7 @@ def open_files() -> ChildFiles:
         child_fds = (child_sock.fileno(), child_memory, child_stdout, child_stderr)
         _check_room(max(child_fds))
         opened.pop_all()
-    return ChildFiles(sock, memory, stdout, stderr, child_sock, child_fds)
+    return ProcessFiles(sock, memory, stdout, stderr, child_sock, child_fds)
 
 
 def open_pipe(opened: ExitStack) -> tuple[int, int]:
@@ -470,17 +470,17 @@ def _check_room(fd: int) -> None:
         raise OSError(errno.EMFILE, f"this process may open {limit:,} files (ulimit -n), and needs five per worker")
 
 
-# The node's side of a guard (guard.py): an unloaded template that only watches its one child.
+# The node's side of a guard (guard.py): an unloaded fork server that only watches its one worker process.
 
 class Guard:
     """One guard process. Except for `wait`, call its methods in the I/O thread, or after that has ended.
 
     Attributes:
-        link: The link to the guarded child.
+        link: The link to the guarded worker process.
     """
 
     def __init__(self, process: subprocess.Popen[bytes], channel: FdChannel, outputs: Sequence[RawOutput],
-                 link: ChildLink, io_loop: IoLoop, clock: Clock) -> None:
+                 link: ProcessLink, io_loop: IoLoop, clock: Clock) -> None:
         """Take over these resources from the fork server."""
         self.link = link
         self._process = process
@@ -491,15 +491,15 @@ class Guard:
         self._next_check: Timer | None = None
 
     def watch(self, exited: Callable[[int], None], gone: Callable[[int], None]) -> None:
-        """Call `exited` with the child's status once all that it started is dead too; `gone` with the guard's own."""
+        """Call `exited` with the process's status once all that it started is dead too; `gone` with the guard's own."""
         def on_readable() -> None:
             frames = self._channel.arrived()
             for message in frames or ():
                 match message:
-                    case [FromTemplate.EXITED, int(_), int(_), int(status)]:
+                    case [FromForkServer.EXITED, int(_), int(_), int(status)]:
                         exited(status)
                     case _:
-                        continue  # a late frame from the template
+                        continue  # a late frame from the fork server
             if frames is None:
                 gone(self.close())
 
@@ -516,7 +516,7 @@ class Guard:
         guard = self._process.pid
         try:
             alone = len(Path(f"/proc/{guard}/task/{guard}/children").read_bytes().split()) <= 1
-        except OSError:  # this kernel does not list children
+        except OSError:  # this kernel does not list worker processes
             alone = False
         if alone:
             self._next_check = self._io_loop.later(self._clock.boot_s() + _ORPHANS_POLL_S, self._check_orphans)
@@ -541,7 +541,7 @@ class Guard:
         return status
 
     def signal(self, number: int) -> None:
-        """Send a signal to the child. What it leaves behind when it dies of that, the guard kills."""
+        """Send a signal to the worker process. What it leaves behind when it dies of that, the guard kills."""
         with suppress(ProcessLookupError):
             signal_pidfd(self.link.pidfd, number)
 

@@ -1,6 +1,6 @@
-"""The fork server ("template"), which imports the app once, forks warm children, and kills what they leave behind.
+"""The fork server, which imports the app once, forks warm worker processes, and kills what they leave behind.
 
-It has one thread, and outlives its node just long enough to kill every child with all that descends from it.
+It has one thread, and outlives its node just long enough to kill every worker process with all that descends from it.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from callboard.backends.executors.hosts.lifecycle_hooks import flush_logs, forge
 from callboard.backends.executors.hosts.preparation import AppSource, prepare_app
 from callboard.backends.executors.ports import providers
 from callboard.backends.executors.runs.job_runner import describe
-from callboard.backends.executors.wire import FrameReader, FromTemplate, ToTemplate, frame
-from callboard.backends.executors.worker_process.base import ChildSettings
-from callboard.backends.executors.worker_process.main import child_class
+from callboard.backends.executors.wire import FrameReader, FromForkServer, ToForkServer, frame
+from callboard.backends.executors.worker_process.base import ProcessSettings
+from callboard.backends.executors.worker_process.main import process_class
 from callboard.backends.executors.worker_process.output import Output, break_down
 from callboard.backends.interpreter.bytecode import names_in
 from callboard.backends.interpreter.inherited_connections import Inherited
@@ -40,20 +40,20 @@ from callboard.core.registry import registry
 from callboard.core.storage.ids import EVENT_NAME
 
 CHILD_FDS: Final = 5
-_FEW_CHILDREN: Final = 10
+_FEW_PROCESSES: Final = 10
 _DURABLE_NAMES: Final = frozenset({"current_job", "step", "astep", "push", "apush"})
 _ROOM: Final = -1 << 31
 """A placeholder that takes the full four bytes of an integer in a frame."""
 
 
-class Template:
-    """The fork server's state: its control socket and unreaped children."""
+class ForkServer:
+    """The fork server's state: its control socket and unreaped worker processes."""
 
     def __init__(self, sock: socket.socket, output: Output) -> None:
         """Take over the connected socket."""
         self._channel = FdChannel(sock)
         self._output = output
-        self._children: dict[int, int] = {}
+        self._processes: dict[int, int] = {}
         self._untouchable: set[int] = set()
         self._selector = selectors.DefaultSelector()
         self._wake_r, self._wake_w = os.pipe()
@@ -76,10 +76,10 @@ class Template:
         try:
             app = prepare_app(AppSource(*self._source), self._output, is_first=True)
         except BaseException as error:  # noqa: BLE001 - sys.exit at import is a failure to import like any other
-            self._channel.send(FromTemplate.FAILED, list(describe(error)))
+            self._channel.send(FromForkServer.FAILED, list(describe(error)))
             sys.exit(1)
         for text in app.warnings:
-            self._channel.send(FromTemplate.LOG, "template.warning", {"text": text})
+            self._channel.send(FromForkServer.LOG, "template.warning", {"text": text})
         threads = [] if method == "spawn" else unsafe_threads()
         self._spawn = method == "spawn" or (method == "auto" and bool(threads))
         if not self._spawn:
@@ -92,10 +92,10 @@ class Template:
         ready = [app.specs, "spawn" if self._spawn else "fork", threads, may_rest]
         if self._spawn and not (has_programs or self._early or _hooks_may_serve()):
             self._unload(command, ready)
-        self._channel.send(FromTemplate.READY, *ready)
+        self._channel.send(FromForkServer.READY, *ready)
 
     def _unload(self, command: list[str], ready: list[Any]) -> NoReturn:
-        """Free the app's memory and devices, which spawned children don't share, by starting afresh in `resume`."""
+        """Free the app's memory and devices, which spawned processes don't share, by starting afresh in `resume`."""
         state = frame(0, self._source, ready)
         with os.fdopen(new_memory(len(state)), "r+b") as file:
             file.write(state)
@@ -110,15 +110,15 @@ class Template:
         with os.fdopen(state_fd, "rb") as file:
             ((_, self._source, ready),) = FrameReader().feed(file.read())
         self._spawn = True
-        self._channel.send(FromTemplate.READY, *ready)
+        self._channel.send(FromForkServer.READY, *ready)
 
     def _close_inherited(self) -> None:
         shared = self._inherited.close({self._channel.sock.fileno()})
         if shared:
-            self._channel.send(FromTemplate.LOG, "template.connections_shared", {"connections": ", ".join(shared)})
+            self._channel.send(FromForkServer.LOG, "template.connections_shared", {"connections": ", ".join(shared)})
 
     def serve(self) -> None:
-        """Serve the node's commands until it sends a stop or exits; then kill and reap all children."""
+        """Serve the node's commands until it sends a stop or exits; then kill and reap all worker processes."""
         for fd in (self._wake_r, self._wake_w):
             os.set_blocking(fd, False)
         signal.set_wakeup_fd(self._wake_w, warn_on_full_buffer=False)
@@ -153,25 +153,25 @@ class Template:
 
     def _obey(self, message: list[Any]) -> None:
         match message:
-            case [ToTemplate.FORK, int(ident), settings, int(wanted)]:
+            case [ToForkServer.FORK, int(ident), settings, int(wanted)]:
                 self._preload(wanted)
                 self._fork(ident, settings)
-            case [ToTemplate.KILL, int(pid)]:
-                if pid in self._children:
+            case [ToForkServer.KILL, int(pid)]:
+                if pid in self._processes:
                     self._kill_tree(pid)
-            case [ToTemplate.SIGNAL, int(pid), int(number)]:
-                if pid in self._children:
+            case [ToForkServer.SIGNAL, int(pid), int(number)]:
+                if pid in self._processes:
                     os.kill(pid, number)
-            case [ToTemplate.REST] if self._children:
+            case [ToForkServer.REST] if self._processes:
                 self._rest()
-            case [ToTemplate.STOP | ToTemplate.REST]:  # its child has just died, which was reported
+            case [ToForkServer.STOP | ToForkServer.REST]:  # its worker process has just died, which was reported
                 self._stopping = True
             case _:
                 self._stopping = True
 
-    def _preload(self, children: int) -> None:
-        """Load the code of durable jobs once for all children, if they are likely to need it or too many to risk it."""
-        if not (self._has_preloaded or self._spawn) and children > (1 if _has_durable_job() else _FEW_CHILDREN):
+    def _preload(self, processes: int) -> None:
+        """Load the code of durable jobs once for all processes, if they likely need it or are too many to risk it."""
+        if not (self._has_preloaded or self._spawn) and processes > (1 if _has_durable_job() else _FEW_PROCESSES):
             self._has_preloaded = True
             providers.preload()
             gc.freeze()
@@ -181,9 +181,9 @@ class Template:
         try:
             pid = self._spawned(ident, settings, fds) if self._spawn else self._forked(ident, settings, fds)
         except OSError as error:
-            self._tell(FromTemplate.NOT_FORKED, ident, in_words(error))
+            self._tell(FromForkServer.NOT_FORKED, ident, in_words(error))
         else:
-            self._children[pid] = ident
+            self._processes[pid] = ident
             self._tell_forked(ident, pid)
         finally:
             for fd in fds:
@@ -193,14 +193,14 @@ class Template:
         try:
             pidfd = open_pidfd(pid)
         except OSError:  # before Linux 5.3
-            self._tell(FromTemplate.FORKED, ident, pid, 0)
+            self._tell(FromForkServer.FORKED, ident, pid, 0)
             return
-        self._tell(FromTemplate.FORKED, ident, pid, 1, fds=(pidfd,))
+        self._tell(FromForkServer.FORKED, ident, pid, 1, fds=(pidfd,))
         os.close(pidfd)
 
     def _forked(self, ident: int, settings: list[Any], fds: list[int]) -> int:
         me = os.getpid()
-        child_class(settings[0])  # here, so that its children share it
+        process_class(settings[0])  # here, so that its worker processes share it
         with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of threads: `begin` has judged
             pid = os.fork()
         if pid:
@@ -212,7 +212,7 @@ class Template:
             for fd in (self._wake_r, self._wake_w):
                 os.close(fd)
             forget_exit_handlers()
-            run_child(fds, ident, ChildSettings(*settings), self._output, me, self._inherited)
+            run_child(fds, ident, ProcessSettings(*settings), self._output, me, self._inherited)
         except BaseException:  # noqa: BLE001 - it goes to the pipe that the node reads, for want of anything better
             break_down()
         finally:
@@ -233,7 +233,7 @@ class Template:
         return process.pid
 
     def _reap(self) -> None:
-        """Kill dead children's descendants before their pids can be reused, then reap and report the children."""
+        """Kill dead processes' descendants before their pids can be reused, then reap and report the processes."""
         while True:
             try:
                 dead = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
@@ -241,29 +241,29 @@ class Template:
                 return
             if dead is None:
                 return
-            ident = self._children.get(dead.si_pid)
+            ident = self._processes.get(dead.si_pid)
             if ident is not None:
                 self._kill_tree(dead.si_pid)
             _, status = os.waitpid(dead.si_pid, 0)
             self._untouchable.discard(dead.si_pid)
             if ident is not None:
-                del self._children[dead.si_pid]
-                self._tell(FromTemplate.EXITED, ident, dead.si_pid, os.waitstatus_to_exitcode(status))
+                del self._processes[dead.si_pid]
+                self._tell(FromForkServer.EXITED, ident, dead.si_pid, os.waitstatus_to_exitcode(status))
 
     def _kill_tree(self, pid: int) -> None:
-        """Kill a child and its descendants. Log once each process that may not be killed, for an operator to handle."""
-        refused = linux.kill_tree(pid, self._children[pid], self._children.keys() - {pid})
+        """Kill a worker process and its descendants. Log once, for an operator, each that may not be killed."""
+        refused = linux.kill_tree(pid, self._processes[pid], self._processes.keys() - {pid})
         for other in refused - self._untouchable:
             sys.stderr.write(f"process {other} ({linux.name_of(other)}) outlives its job: it is another user's\n")
         self._untouchable |= refused
 
     def _rest(self) -> None:
-        """Free the app's memory by becoming the guard of the only child. Never returns.
+        """Free the app's memory by becoming the guard of the only worker process. Never returns.
 
-        The frame that reports the child's exit is prepared here, as the guard can't encode frames.
+        The frame that reports the worker process's exit is prepared here, as the guard can't encode frames.
         """
-        ((pid, ident),) = self._children.items()
-        message = frame(FromTemplate.EXITED, ident, pid, _ROOM)
+        ((pid, ident),) = self._processes.items()
+        message = frame(FromForkServer.EXITED, ident, pid, _ROOM)
         signal.set_wakeup_fd(-1)
         linux.outlive_parent()  # the socket signals the node's exit
         os.dup2(self._channel.sock.fileno(), 0)
@@ -287,7 +287,7 @@ class Template:
             self._stopping = True
 
     def _end(self) -> None:
-        for pid in self._children:
+        for pid in self._processes:
             linux.kill_group(pid)
         linux.end_all_descendants()
 
@@ -308,7 +308,7 @@ def _ignore(*_: object) -> None:
 
 
 def main() -> None:
-    """Run the fork server. TemplateHost passes a socket's descriptor, its own pid, and the children's file limit."""
+    """Run the fork server. ForkHost passes a socket's descriptor, its own pid, and the worker processes' file limit."""
     fd, node, files_max, *state_fd = map(int, sys.argv[1:])
     del sys.argv[1:]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
@@ -316,12 +316,12 @@ def main() -> None:
     linux.adopt_orphans()
     sock = socket.socket(fileno=fd)
     sock.set_inheritable(False)
-    template = Template(sock, Output())
+    fork_server = ForkServer(sock, Output())
     if state_fd:
-        template.resume(*state_fd)
+        fork_server.resume(*state_fd)
     else:
-        template.begin(sys.orig_argv)
-    template.serve()
+        fork_server.begin(sys.orig_argv)
+    fork_server.serve()
     os._exit(0)
 
 

@@ -1,4 +1,4 @@
-"""Startup of a child forked by the fork server, on Linux."""
+"""Startup of a worker process forked by the fork server, on Linux."""
 
 from __future__ import annotations
 
@@ -14,26 +14,26 @@ from callboard.backends.executors.stop_signal import NodeStopSignal
 from callboard.backends.executors.worker_process.main import live
 
 if TYPE_CHECKING:
-    from callboard.backends.executors.worker_process.base import ChildSettings
+    from callboard.backends.executors.worker_process.base import ProcessSettings
     from callboard.backends.executors.worker_process.output import Output
     from callboard.backends.interpreter.inherited_connections import Inherited
 
 
-def run_child(fds: list[int], ident: int, settings: ChildSettings, output: Output, template: int,
+def run_child(fds: list[int], ident: int, settings: ProcessSettings, output: Output, fork_server: int,
               inherited: Inherited) -> None:
-    """Run as a child until it exits. Never returns.
+    """Run as a worker process until it exits. Never returns.
 
     Args:
         fds: The socket, shared memory, stdout, stderr and the node's stop signal. This takes ownership of them.
         ident: The marker that identifies the process and its descendants.
         settings: The settings sent by the node.
         output: The output capture, already installed as sys.stdout and sys.stderr.
-        template: The pid of the parent, the fork server.
+        fork_server: The pid of the parent, the fork server.
         inherited: The connections that the parent's import of the app left open.
     """
     with contextlib.suppress(PermissionError):  # it leads a session already: it was not forked but executed
         os.setsid()
-    linux.die_with_parent(template, signal.SIGKILL)
+    linux.die_with_parent(fork_server, signal.SIGKILL)
     linux.mark(ident)
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGCHLD):
         signal.signal(number, signal.SIG_DFL)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.hosts.io_loop import IoLoop
 from callboard.backends.executors.options import KINDS
-from callboard.backends.executors.pools.pool import ChildPool
+from callboard.backends.executors.pools.pool import ProcessPool
 from callboard.backends.executors.pools.process_memory import TICK_S
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import AppImportFailed, UnknownOption
@@ -33,13 +33,13 @@ class _Transient(AppImportFailed):
 
 
 class HostBase:
-    """The part of an ExecutorHost that does not depend on how its children are made.
+    """The part of an ExecutorHost that does not depend on how its worker processes are made.
 
     Args:
         app: Modules ("package.module") or scripts ("path/file.py") that define the jobs.
-        kind: "process", "thread" or "asyncio": what each pool's children are.
+        kind: "process", "thread" or "asyncio": what each pool's worker processes are.
         options: The executors' limits and settings.
-        clock: Its boot_s must be that of `callboard.backends.system`, which children read directly.
+        clock: Its boot_s must be that of `callboard.backends.system`, which worker processes read directly.
     """
 
     def __init__(self, app: tuple[str, ...], kind: Kind, options: ExecutorOptions, clock: Clock) -> None:
@@ -55,8 +55,8 @@ class HostBase:
         self.up = False
         self.start_error = ""
         self._tail: list[str] = []
-        self.template_pid = 0
-        self._pools: list[ChildPool] = []
+        self.fork_server_pid = 0
+        self._pools: list[ProcessPool] = []
         self._untold: deque[tuple[str, dict[str, str | float]]] = deque(maxlen=_UNTOLD_MAX)
         self._imported = threading.Event()
         self._specs: tuple[JobSpec, ...] = ()
@@ -100,9 +100,9 @@ class HostBase:
         """See ExecutorHost."""
         raise NotImplementedError
 
-    def executor(self, pool: str, slots: int) -> ChildPool:
+    def executor(self, pool: str, slots: int) -> ProcessPool:
         """See ExecutorHost."""
-        made = ChildPool(self, pool, slots)  # type: ignore[arg-type]  # the rest of a ForkingHost is the subclass's
+        made = ProcessPool(self, pool, slots)  # type: ignore[arg-type]  # the rest of a ForkingHost is the subclass's
         self._pools.append(made)
         return made
 
@@ -113,15 +113,15 @@ class HostBase:
     def _tend(self) -> None:
         for pool in self._pools:
             if pool.started:
-                pool.children.tend()
+                pool.processes.tend()
 
     def _tick(self) -> None:
-        """Check, four times a second, the children that run a single job, for which this thread is not woken."""
+        """Check, four times a second, the processes that run a single job, for which this thread is not woken."""
         if self._stopping:
             return
         for pool in self._pools:
             pool.watch.tick()
-            pool.children.tick()
+            pool.processes.tick()
         self._rest()
         self.io_loop.later(self.clock.boot_s() + TICK_S, self._tick)
 

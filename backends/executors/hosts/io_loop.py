@@ -148,10 +148,10 @@ class IoLoop:
 
 
 def _guard(function: Callable[[], None]) -> None:
-    """Run a callback and log its exception, so that one child's failure does not end the thread."""
+    """Run a callback and log its exception, so that one worker process's failure does not end the thread."""
     try:
         function()
-    except Exception:  # noqa: BLE001 - it is logged, and the other children go on
+    except Exception:  # noqa: BLE001 - it is logged, and the other worker processes go on
         _log.exception("an executor's callback failed")
 
 

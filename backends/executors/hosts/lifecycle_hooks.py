@@ -80,12 +80,12 @@ def stop_child(wait: Wait, failed: Callable[[HookFailed], None]) -> None:
 
 
 def forget_exit_handlers() -> None:
-    """Clear inherited exit handlers in a forked child. Those from the app's import belong to the template."""
+    """Clear inherited exit handlers in a forked process. Those from the app's import belong to the fork server."""
     atexit._clear()  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  # as multiprocessing does it
 
 
 def flush_logs() -> None:
-    """Flush log handlers before forking, or every child would write their buffered records."""
+    """Flush log handlers before forking, or every worker process would write their buffered records."""
     logging = sys.modules.get("logging")
     if logging is None:
         return
@@ -104,5 +104,5 @@ def _call(kind: str, function: Callable[[], Any], wait: Wait) -> None:
 
 
 def print_cause(error: HookFailed) -> None:
-    """Print a hook's traceback to the child's output, from which it reaches the events."""
+    """Print a hook's traceback to the worker process's output, from which it reaches the events."""
     traceback.print_exception(error.__cause__)

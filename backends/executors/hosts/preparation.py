@@ -60,5 +60,5 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
     specs = registry.specs()
     event_job()  # after the specs, as it is not one of the app's jobs
     if any(has_own_type(kind) for spec in specs for kind in spec.types.values()):
-        import_module("callboard.core.definitions.typed_values")  # else each child does, in its first job's time
+        import_module("callboard.core.definitions.typed_values")  # else each process does, in its first job's time
     return PreparedApp([asdict(spec) for spec in specs], warnings)

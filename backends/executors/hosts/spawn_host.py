@@ -1,6 +1,6 @@
-"""The host of spawned rather than forked children, for macOS and Windows.
+"""The host of spawned rather than forked worker processes, for macOS and Windows.
 
-There is no fork server. Each child imports the app itself, and one that is not needed yet waits as a spare. The first
+There is no fork server. Each process imports the app itself, and one that is not needed yet waits as a spare. The first
 reports the app's jobs. The pool, shared memory and frames are as on Linux.
 """
 
@@ -18,9 +18,9 @@ import msgspec
 
 from callboard.backends.executors.hosts.host_base import WHY_MAX, HostBase
 from callboard.backends.executors.hosts.lifecycle_hooks import TAIL_LINES, why_not_imported
-from callboard.backends.executors.pools.link import ChildLink
-from callboard.backends.executors.shared_memory import MEMORY_BYTES, Barrier, ChildFiles, SharedState, let_go
-from callboard.backends.executors.wire import INTERRUPTS, READ_BYTES, STOPS, FrameReader, FromTemplate, frame
+from callboard.backends.executors.pools.link import ProcessLink
+from callboard.backends.executors.shared_memory import MEMORY_BYTES, Barrier, ProcessFiles, SharedState, let_go
+from callboard.backends.executors.wire import INTERRUPTS, READ_BYTES, STOPS, FrameReader, FromForkServer, frame
 from callboard.backends.executors.worker_process.raw_output import ThreadedOutput
 from callboard.backends.job_secrets import hide
 from callboard.backends.system import new_memory, used_bytes
@@ -34,18 +34,18 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.backends.executors.options import ExecutorOptions, Kind
-    from callboard.backends.executors.pools.pool_context import ChildOwner
-    from callboard.backends.executors.worker_process.base import ChildSettings
+    from callboard.backends.executors.pools.pool_context import ProcessOwner
+    from callboard.backends.executors.worker_process.base import ProcessSettings
     from callboard.core.ports import Clock
 
 
     Tell = Callable[[str, list[str], int], None]
 
 _IMPORTS_MAX: Final = max(2, os.cpu_count() or 1)
-"""Children that import the app at once."""
+"""Worker processes that import the app at once."""
 SPARE_S: Final = 60.0
 _END_S: Final = 10.0
-_CHILD: Final = "callboard.backends.executors.hosts.spawn_main"
+_WORKER_PROCESS: Final = "callboard.backends.executors.hosts.spawn_main"
 
 
 class SpawnHost(HostBase):
@@ -75,7 +75,7 @@ class SpawnHost(HostBase):
         self._families.close()
 
     def _log_output(self, stream: str, lines: list[str], dropped: int) -> None:
-        """Log the output of a process that is not a child yet."""
+        """Log the output of a process that is not a worker process yet."""
         self._tail = (self._tail + lines)[-TAIL_LINES:]
 
         def tell() -> None:
@@ -100,36 +100,36 @@ class SpawnHost(HostBase):
         return self._spare is not None or sum(not process.imported for process in self._alive) < _IMPORTS_MAX
 
     def wake(self) -> None:
-        """Spawn a spare process, because a child is or will be needed."""
+        """Spawn a spare process, because a worker process is or will be needed."""
         if self._spare is None and self.may_fork:
-            with suppress(OSError):  # `new_link` raises the error when a child is requested
+            with suppress(OSError):  # `new_link` raises the error when a worker process is requested
                 self._spare = self._bear()
 
-    def new_link(self, owner: ChildOwner, slots: int) -> ChildLink:
-        """Return a link to a child that gets its settings in `fork`. Raises OSError."""
+    def new_link(self, owner: ProcessOwner, slots: int) -> ProcessLink:
+        """Return a link to a worker process that gets its settings in `fork`. Raises OSError."""
         process, self._spare = self._spare or self._bear(), None
         process.owner, process.link = owner, SpawnedLink(next(self._idents), slots, self, self._barrier, process)
         return process.link
 
-    def fork(self, link: ChildLink, settings: ChildSettings) -> None:
+    def fork(self, link: ProcessLink, settings: ProcessSettings) -> None:
         """See ForkingHost."""
         process = self._process_of(link)
         link.pid = process.process.pid
         process.settings = settings
         self._begin(process)
 
-    def kill(self, link: ChildLink) -> None:
+    def kill(self, link: ProcessLink) -> None:
         """See ForkingHost."""
         self._process_of(link).family.kill()
 
-    def signal(self, link: ChildLink, number: int) -> None:
+    def signal(self, link: ProcessLink, number: int) -> None:
         """See ForkingHost. Windows has no signals between processes, so a byte is sent instead."""
         process = self._process_of(link)
         if not process.family.signal(number):
             process.send(INTERRUPTS)
 
     @staticmethod
-    def _process_of(link: ChildLink) -> SpawnedProcess:
+    def _process_of(link: ProcessLink) -> SpawnedProcess:
         assert isinstance(link, SpawnedLink)  # noqa: S101 - for the type checker: new_link made it
         return link.process
 
@@ -154,12 +154,12 @@ class SpawnHost(HostBase):
             self._alive.add(process)
         if self._shown:
             process.send(STOPS)
-        self.template_pid = self.template_pid or process.process.pid
+        self.fork_server_pid = self.fork_server_pid or process.process.pid
         self.io_loop.watch(process.files.sock.fileno(), lambda: self._on_readable(process))
         return process
 
     def _await(self, process: SpawnedProcess) -> None:
-        """Start a thread that waits for a child's exit, as not every system has pidfds."""
+        """Start a thread that waits for a worker process's exit, as not every system has pidfds."""
         def wait() -> None:
             status = process.process.wait()
             if process.link is not None:
@@ -188,12 +188,12 @@ class SpawnHost(HostBase):
             self.io_loop.watch(process.files.sock.fileno(), None)
         for message in frames:
             match message:
-                case [FromTemplate.READY, specs]:
+                case [FromForkServer.READY, specs]:
                     self._ready(process, specs)
-                case [FromTemplate.FAILED, [str(kind), str(text), str(traceback)]]:
+                case [FromForkServer.FAILED, [str(kind), str(text), str(traceback)]]:
                     process.error_kind = kind
                     self._give_up(process, why_not_imported(kind, text, traceback))
-                case [FromTemplate.LOG, "template.warning" as event, {"text": str(text)}]:
+                case [FromForkServer.LOG, "template.warning" as event, {"text": str(text)}]:
                     self._log_event(event, text=text[:WHY_MAX])
                 case _:
                     self._give_up(process, "its process sent a malformed message")
@@ -218,7 +218,7 @@ class SpawnHost(HostBase):
         self._tend()
 
     def _begin(self, process: SpawnedProcess) -> None:
-        """Make a process a child, if it has imported the app and is wanted."""
+        """Make a spare process a worker process, if it has imported the app and is wanted."""
         link, owner, settings = process.link, process.owner, process.settings
         if not process.imported or link is None or owner is None or settings is None or link.dead:
             return
@@ -242,7 +242,7 @@ class SpawnHost(HostBase):
         self._tend()
 
     def _not_imported(self, process: SpawnedProcess, status: int) -> None:
-        """Report a failed import. Later children read the app's current files, which someone may be editing."""
+        """Report a failed import. Later worker processes read the app's current files, which someone may be editing."""
         self._on_readable(process)
         for output in process.outputs:
             output.close()
@@ -267,7 +267,7 @@ class SpawnHost(HostBase):
 
 
 class SpawnedProcess:
-    """A spawned process that is importing the app or has done so. It becomes a child when it gets its settings.
+    """A spawned process that is importing the app or has done so. It becomes a worker process with its settings.
 
     Attributes:
         why: The reason why its import failed, once known.
@@ -281,8 +281,8 @@ class SpawnedProcess:
         self.why = ""
         self.since_s = host.clock.boot_s()
         self.link: SpawnedLink | None = None
-        self.owner: ChildOwner | None = None
-        self.settings: ChildSettings | None = None
+        self.owner: ProcessOwner | None = None
+        self.settings: ProcessSettings | None = None
         self.tell = tell
         self.reader = FrameReader()
         self._families = families
@@ -294,8 +294,8 @@ class SpawnedProcess:
             its.enter_context(its_sock)
             place: int | str = new_memory(MEMORY_BYTES)
             its.callback(let_go, place)
-            self.files = ChildFiles(sock, ours.enter_context(closing(SharedState(place))), -1, -1)
-            self.family = families.start(_CHILD, environment, its_sock, place)
+            self.files = ProcessFiles(sock, ours.enter_context(closing(SharedState(place))), -1, -1)
+            self.family = families.start(_WORKER_PROCESS, environment, its_sock, place)
             self.process = self.family.process
             self.outputs: list[ThreadedOutput] = []
             ours.callback(self.abort)
@@ -345,8 +345,8 @@ class SpawnedProcess:
             self.files.memory.close()
 
 
-class SpawnedLink(ChildLink):
-    """The link to a spawned child, whose output is read from the moment it starts."""
+class SpawnedLink(ProcessLink):
+    """The link to a spawned worker process, whose output is read from the moment it starts."""
 
     def __init__(self, ident: int, slots: int, host: HostBase, barrier: Barrier, process: SpawnedProcess) -> None:
         """Take over the process's socket and shared memory."""
@@ -355,14 +355,14 @@ class SpawnedLink(ChildLink):
         self._pipes = {}
         self.socket.deferred = []  # writes during the import must follow the settings
 
-    def begin(self, settings: ChildSettings) -> None:
+    def begin(self, settings: ProcessSettings) -> None:
         """Send the settings once the app is imported. Runs in the I/O thread, like all writes before it is ready."""
         early, self.socket.deferred = self.socket.deferred or [], None
         for data in (frame(0, self.ident, list(settings)), *early):
             self.socket.write(data)
 
     def read_output(self, clock: Clock, lines_per_s: int, line_max: int, tell: Tell) -> None:
-        """See ChildLink."""
+        """See ProcessLink."""
         del clock, lines_per_s, line_max
         self.process.tell = tell
         self.outputs = [*self.process.outputs]

@@ -1,4 +1,4 @@
-"""A spawned child, which imports the app, reports the result, and then waits for its settings."""
+"""A spawned worker process, which imports the app, reports the result, and then waits for its settings."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from callboard.backends.executors.hosts.preparation import AppSource, prepare_ap
 from callboard.backends.executors.runs.job_runner import describe
 from callboard.backends.executors.shared_memory import SharedState, let_go
 from callboard.backends.executors.stop_signal import NodeStopSignal
-from callboard.backends.executors.wire import INTERRUPTS, STOPS, FrameReader, FromTemplate, body_length, frame
-from callboard.backends.executors.worker_process.base import ChildSettings
+from callboard.backends.executors.wire import INTERRUPTS, STOPS, FrameReader, FromForkServer, body_length, frame
+from callboard.backends.executors.worker_process.base import ProcessSettings
 from callboard.backends.executors.worker_process.main import live
 from callboard.backends.executors.worker_process.output import Output
 from callboard.backends.interpreter.inherited_connections import Inherited
@@ -55,15 +55,15 @@ def _prepare(sock: socket.socket, source: AppSource, output: Output, *, is_first
     try:
         app = prepare_app(source, output, is_first=is_first)
     except BaseException as error:  # noqa: BLE001 - sys.exit at import is a failure to import like any other
-        sock.sendall(frame(FromTemplate.FAILED, list(describe(error))))
+        sock.sendall(frame(FromForkServer.FAILED, list(describe(error))))
         os._exit(1)
     for text in app.warnings:
-        sock.sendall(frame(FromTemplate.LOG, "template.warning", {"text": text}))
-    sock.sendall(frame(FromTemplate.READY, app.specs))
+        sock.sendall(frame(FromForkServer.LOG, "template.warning", {"text": text}))
+    sock.sendall(frame(FromForkServer.READY, app.specs))
 
 
-def _settings(sock: socket.socket) -> ChildSettings:
-    """Wait until this process is wanted as a child."""
+def _settings(sock: socket.socket) -> ProcessSettings:
+    """Wait until this process is wanted as a worker process."""
     def take(count: int) -> bytes:
         try:
             return sock.recv(count)
@@ -71,11 +71,11 @@ def _settings(sock: socket.socket) -> ChildSettings:
             return b""
 
     _, _ident, settings = _one_frame(take)
-    return ChildSettings(*settings)
+    return ProcessSettings(*settings)
 
 
 def main() -> None:
-    """Read the startup parameters from standard input, and run as a child."""
+    """Read the startup parameters from standard input, and run as a worker process."""
     life = take_input()  # it closes when the node exits
     _, source, is_first, (inherited_sock, place) = _one_frame(partial(os.read, life))
     sign = NodeStopSignal()

@@ -1,4 +1,4 @@
-"""A child that the fork server spawns instead of forking it, on Linux."""
+"""A worker process that the fork server spawns instead of forking it, on Linux."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from callboard.backends.executors.hosts.forked import run_child
 from callboard.backends.executors.hosts.lifecycle_hooks import why_not_imported
 from callboard.backends.executors.hosts.preparation import AppSource, prepare_app
 from callboard.backends.executors.runs.job_runner import describe
-from callboard.backends.executors.wire import FrameReader, FromChild, frame
-from callboard.backends.executors.worker_process.base import NOT_STARTED, ChildSettings
+from callboard.backends.executors.wire import FrameReader, FromProcess, frame
+from callboard.backends.executors.worker_process.base import NOT_STARTED, ProcessSettings
 from callboard.backends.executors.worker_process.output import Output
 from callboard.backends.interpreter.inherited_connections import Inherited
 
 
 def main() -> None:
-    """Read the settings from standard input, prepare the app, and run as a child."""
-    ((_, source, ident, settings, fds, template),) = FrameReader().feed(sys.stdin.buffer.read())
-    linux.die_with_parent(template, signal.SIGKILL)
+    """Read the settings from standard input, prepare the app, and run as a worker process."""
+    ((_, source, ident, settings, fds, fork_server),) = FrameReader().feed(sys.stdin.buffer.read())
+    linux.die_with_parent(fork_server, signal.SIGKILL)
     null = os.open(os.devnull, os.O_RDONLY)
     os.dup2(null, 0)
     os.close(null)
@@ -35,12 +35,12 @@ def main() -> None:
         os._exit(NOT_STARTED)
     for text in app.warnings:
         _log_event(fds[0], "template.warning", text=text)
-    run_child(fds, ident, ChildSettings(*settings), output, template, Inherited())
+    run_child(fds, ident, ProcessSettings(*settings), output, fork_server, Inherited())
 
 
 def _log_event(sock_fd: int, event: str, **fields: str) -> None:
     with os.fdopen(sock_fd, "wb", closefd=False) as sock:
-        sock.write(frame(FromChild.LOG, event, None, fields))
+        sock.write(frame(FromProcess.LOG, event, None, fields))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The node's side of one child: its process, from the fork to the exit."""
+"""The node's side of one worker process, from the fork to the exit."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ import os
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.executors.pools.process_socket import ChildSocket
-from callboard.backends.executors.pools.process_work import ChildWork
+from callboard.backends.executors.pools.process_socket import ProcessSocket
+from callboard.backends.executors.pools.process_work import ProcessWork
 from callboard.backends.executors.shared_memory import CELL_READS, CHECK, RING, SharedState
 from callboard.backends.executors.usage import UsageWatch
 from callboard.backends.executors.worker_process.raw_output import RawOutput
@@ -18,15 +18,15 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.backends.executors.hosts.io_loop import IoLoop, Timer
-    from callboard.backends.executors.shared_memory import Barrier, ChildFiles
+    from callboard.backends.executors.shared_memory import Barrier, ProcessFiles
     from callboard.core.ports import Clock
 
 _UNSKIPPED_MAX: Final = RING - HELD_MAX
-"""The number of revoked jobs, not yet skipped by the child, at which it gets no more."""
+"""The number of revoked jobs, not yet skipped by the worker process, at which it gets no more."""
 
 
-class ChildPolls:
-    """The node's scheduled polls of one child.
+class ProcessPolls:
+    """The node's scheduled polls of one worker process.
 
     Attributes:
         poll_soon: A poll of it is scheduled.
@@ -46,7 +46,7 @@ class ChildPolls:
         self._cell_reads = CELL_READS if barrier.cross() else 1  # without a barrier a cell may be read too early
 
     def rely(self, *, on_polls: bool) -> None:
-        """Allow or forbid the child to leave completions for a later poll to find.
+        """Allow or forbid the worker process to leave completions for a later poll to find.
 
         A poll after forbidding it finds all unreported completions. Without a memory barrier, the time between the two
         ensures that: it is longer than any write takes to become visible.
@@ -58,7 +58,7 @@ class ChildPolls:
                 self._barrier.cross()
 
     def forget_limit(self) -> None:
-        """Cancel an idle child's time-limit check, as its next job's limit is not known yet."""
+        """Cancel an idle worker process's time-limit check, as its next job's limit is not known yet."""
         self.shortest_s = math.inf
         if self.limit is not None:
             self.limit.cancel()
@@ -67,7 +67,7 @@ class ChildPolls:
 
 @dataclass(slots=True)
 class ResidentMemory:
-    """A child's memory when it became ready, which a replacement would need too, and at the last reading."""
+    """A worker process's memory when it became ready, which a replacement would need too, and at the last reading."""
 
     initial_bytes: int = 0
     last_bytes: int = 0
@@ -75,12 +75,12 @@ class ResidentMemory:
 
 
 @dataclass(slots=True)
-class ChildStart:
-    """A child's way to being ready.
+class ProcessStart:
+    """A worker process's way to being ready.
 
     Attributes:
         slot: Its slot's number, with the process executor.
-        awaits_slot: It waits with its hooks until the child that it replaces has exited.
+        awaits_slot: It waits with its hooks until the worker process that it replaces has exited.
         error: Why it failed to start, if known.
     """
 
@@ -90,43 +90,43 @@ class ChildStart:
     error: str = ""
 
 
-class ChildLink:
-    """One child. The pool's lock guards its jobs, and its descriptors belong to the I/O thread.
+class ProcessLink:
+    """One worker process. The pool's lock guards its jobs, and its descriptors belong to the I/O thread.
 
     Attributes:
         pid: 0 until it is forked.
         ready: It has reported that it is ready.
         draining: It gets no more jobs, and exits once it is empty.
         ending: It was asked to exit.
-        standby_for: The child that it replaces. It gets no jobs until that one is empty.
+        standby_for: The worker process that it replaces. It gets no jobs until that one is empty.
         given_up: One of its jobs can't be stopped, so it is killed when the others have ended.
         last_ends: Once it is retiring, the outcomes that are held back until it has ended with its programs.
         exiting: Its process has exited, and its descendants are being searched for.
         dead: Its process has exited, and its jobs have been handled.
     """
 
-    def __init__(self, ident: int, slots: int, io_loop: IoLoop, barrier: Barrier, files: ChildFiles) -> None:
-        """Take over the child's socket, shared memory and pipes."""
+    def __init__(self, ident: int, slots: int, io_loop: IoLoop, barrier: Barrier, files: ProcessFiles) -> None:
+        """Take over the worker process's socket, shared memory and pipes."""
         self.ident = ident
         self.pid = 0
         self.pidfd = -1
-        self.start = ChildStart()
+        self.start = ProcessStart()
         self.ready = False
         self.draining = False
         self.ending = False
         self.exiting = False
         self.dead = False
         self.recycle = False
-        self.standby_for: ChildLink | None = None
+        self.standby_for: ProcessLink | None = None
         self.killed_for = ""
         self.given_up = False
         self.last_ends: list[list[Any]] | None = None
         self.outputs: list[RawOutput] = []
         self._io_loop = io_loop
         self.memory, self.child_fds = files.memory, files.child_fds
-        self.socket = ChildSocket(files.sock, io_loop)
-        self.work = ChildWork(slots, self.socket, files.memory, barrier)
-        self.polls = ChildPolls(files.memory, barrier)
+        self.socket = ProcessSocket(files.sock, io_loop)
+        self.work = ProcessWork(slots, self.socket, files.memory, barrier)
+        self.polls = ProcessPolls(files.memory, barrier)
         self.usage = UsageWatch(files.memory)
         self.rss = ResidentMemory()
         self._child_sock = files.child_sock
@@ -135,7 +135,7 @@ class ChildLink:
     def read_output(
         self, clock: Clock, lines_per_s: int, line_max: int, tell: Callable[[str, list[str], int], None],
     ) -> None:
-        """Begin to read the child's descriptors 1 and 2."""
+        """Begin to read the worker process's descriptors 1 and 2."""
         for name, fd in self._pipes.items():
             def on_output(lines: list[str], dropped: int, stream: str = name) -> None:
                 tell(stream, lines, dropped)
@@ -146,7 +146,7 @@ class ChildLink:
         self._pipes = {}
 
     def close_child_fds(self) -> None:
-        """Close our copies of the child's descriptors, now that it has its own. Idempotent."""
+        """Close our copies of the worker process's descriptors, now that it has its own. Idempotent."""
         if self._child_sock is not None:
             self._child_sock.close()
             for fd in self.child_fds[1:]:

@@ -1,4 +1,4 @@
-"""A pool's pending jobs, which wait outside its children, and the jobs for which a child reserves a slot.
+"""A pool's pending jobs, which wait outside its processes, and the jobs for which a process reserves a slot.
 
 A suspect job, one that may have killed a node, may do so again as soon as it starts. Its start mark then shows that it
 ran, but another `careful` job that was marked and not yet started would be charged wrongly. So a pool tries suspects
@@ -22,14 +22,14 @@ SUSPECT_S: Final = 0.2
 """Seconds after which a running job is no longer suspect. One that kills at once has done so by then."""
 
 Waiting: TypeAlias = "tuple[AssignedRange, float, float]"
-"""Jobs for a child, with what each is expected to take and its time limit, in seconds."""
+"""Jobs for a worker process, with what each is expected to take and its time limit, in seconds."""
 
 
 class Kept(dict["Token", Waiting]):
-    """The `careful` jobs for which one child reserves a slot until they are admitted.
+    """The `careful` jobs for which one worker process reserves a slot until they are admitted.
 
     Attributes:
-        running: The number of `careful` jobs already sent to the child.
+        running: The number of `careful` jobs already sent to the worker process.
         suspect: The reserved or running job that is still suspect, if any.
     """
 
@@ -47,12 +47,12 @@ class Kept(dict["Token", Waiting]):
             self.suspect = job.token
 
     def admit(self, token: Token) -> Waiting:
-        """Remove and return a job that is now sent to the child. Raises KeyError if it has no reservation."""
+        """Remove and return a job that is now sent to the worker process. Raises KeyError if it has no reservation."""
         self.running += 1
         return self.pop(token)
 
     def ended(self, job: TakenJob) -> None:
-        """Record that one of the child's jobs has ended or was revoked."""
+        """Record that one of the worker process's jobs has ended or was revoked."""
         if job.careful:
             self.running -= 1
             self.trust(job.token)

@@ -1,11 +1,11 @@
-"""One pool: an Executor over the children that a TemplateHost forks."""
+"""One pool: an Executor over the worker processes that a ForkHost forks."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.pools.pool_context import PoolContext
-from callboard.backends.executors.pools.processes import Children
+from callboard.backends.executors.pools.processes import WorkerProcesses
 from callboard.backends.executors.pools.watchdog import Watchdog
 from callboard.backends.system import NS
 from callboard.core.checks import seconds, whole
@@ -15,7 +15,7 @@ from callboard.core.execution.runs import SLOTS_MAX, RunningJob
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from callboard.backends.executors.pools.link import ChildLink
+    from callboard.backends.executors.pools.link import ProcessLink
     from callboard.backends.executors.pools.pool_context import ForkingHost
     from callboard.core.execution.readiness import Readiness
     from callboard.core.ports import ExecutorEvents
@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 _NEVER_S: Final = 4e9  # more than a century, and its ns fit into 64 bits
 
 
-class ChildPool:
+class ProcessPool:
     """`callboard.core.ports.Executor`.
 
-    Made by `TemplateHost.executor`. Until the first `set_lease` no lease has been granted, so jobs come back as
+    Made by `ForkHost.executor`. Until the first `set_lease` no lease has been granted, so jobs come back as
     NOT_STARTED. `stop` and `abandon` wait, so they must not be called from the events' callbacks.
     """
 
@@ -37,10 +37,10 @@ class ChildPool:
         self.name = name
         self._context = context = PoolContext(host, self._poll)
         self.lock, self.jobs = context.lock, context.jobs
-        self.children = Children(context, whole(slots, "slots", 0, SLOTS_MAX))
-        self.watch = Watchdog(context, self.children)
+        self.processes = WorkerProcesses(context, whole(slots, "slots", 0, SLOTS_MAX))
+        self.watch = Watchdog(context, self.processes)
 
-    def _poll(self, links: Sequence[ChildLink]) -> None:
+    def _poll(self, links: Sequence[ProcessLink]) -> None:
         self.watch.poll(links)
 
     # The contract, from any thread ------------------------------------------------------------------------------------
@@ -49,7 +49,7 @@ class ChildPool:
         """See Executor."""
         self._context.events = events
         self.host.io_loop.call(self.host.announce)
-        self.host.io_loop.call(self.children.tend)
+        self.host.io_loop.call(self.processes.tend)
 
     @property
     def started(self) -> bool:
@@ -57,7 +57,7 @@ class ChildPool:
         return self._context.events is not None
 
     def submit(self, ranges: Sequence[AssignedRange]) -> None:
-        """See Executor. A single job for an idle child is written to its socket from the calling thread."""
+        """See Executor. A single job for an idle worker process is written to its socket from the calling thread."""
         with self.lock:
             if len(ranges) == 1 and (given := self.jobs.give_single(ranges[0], self._context.links)) is not None:
                 self._context.given(*given)
@@ -71,39 +71,39 @@ class ChildPool:
     def capacity(self, ahead_s: float = AHEAD_MAX_S) -> int:
         """See Executor; 0 while nothing can be started."""
         with self.lock:
-            slots = self.children.able
+            slots = self.processes.able
             if self.jobs.holding or not slots:
                 return 0
-            children = len(self.children.links) and min(self.children.wanted, slots)
-            return slots + self.jobs.expectations.room(children, slots, ahead_s)
+            processes = len(self.processes.links) and min(self.processes.wanted, slots)
+            return slots + self.jobs.expectations.room(processes, slots, ahead_s)
 
     def readiness(self) -> Readiness:
         """See Executor."""
         with self.lock:
-            return self.children.starts.ready.readiness(self.children.slots, self.host.clock.boot_s())
+            return self.processes.starts.ready.readiness(self.processes.slots, self.host.clock.boot_s())
 
     def recall(self) -> None:
         """See Executor."""
         with self.lock:
-            self.jobs.recall(self.children.links)
+            self.jobs.recall(self.processes.links)
         self.host.io_loop.call(self._context.deliver)
 
     def withdraw(self, tokens: frozenset[Token]) -> None:
         """See Executor."""
         with self.lock:
-            self.jobs.withdraw(tokens, self.children.links)
+            self.jobs.withdraw(tokens, self.processes.links)
             self._context.place()
-        self.host.io_loop.call(self.children.tend)
+        self.host.io_loop.call(self.processes.tend)
         self.host.io_loop.call(self._context.deliver)
 
     def resize(self, slots: int) -> None:
         """See Executor. Raises InvalidArgument beyond 1,000."""
         with self.lock:
-            self.children.slots = whole(slots, "slots", 0, SLOTS_MAX)
-        self.host.io_loop.call(self.children.tend)
+            self.processes.slots = whole(slots, "slots", 0, SLOTS_MAX)
+        self.host.io_loop.call(self.processes.tend)
 
     def set_timeout(self, timeout_s: float) -> None:
-        """Set the default time limit for jobs that are sent to children from now on."""
+        """Set the default time limit for jobs that are sent to worker processes from now on."""
         with self.lock:
             self.jobs.timeout_s = seconds(timeout_s, "timeout", above_zero=True)
 
@@ -111,11 +111,11 @@ class ChildPool:
         """See Executor."""
         with self.lock:
             self._context.lease_ns = lease_ns = max(0, int(min(deadline_boot_s, _NEVER_S) * NS))
-            for link in self.children.links:
+            for link in self.processes.links:
                 link.set_lease(lease_ns)
 
     def cancel(self, token: Token) -> None:
-        """See Executor. In a child with several slots the job is first asked to stop, as for an overrun."""
+        """See Executor. In a worker process with several slots the job is first asked to stop, as for an overrun."""
         with self.lock:
             found = self.jobs.cancel_waiting(token) or self.watch.cancel(token)
         if found:
@@ -124,12 +124,12 @@ class ChildPool:
     def admit(self, tokens: Sequence[Token], refused: Sequence[Token] = ()) -> None:
         """See Executor."""
         with self.lock:
-            for link, timeout_s in self.jobs.admit(tokens, refused, self.children.links):
+            for link, timeout_s in self.jobs.admit(tokens, refused, self.processes.links):
                 self._context.given(link, timeout_s)
                 if link.work.kept.suspect is not None:
                     self.watch.suspect(link, link.work.kept.suspect)
             if refused:
-                self.host.io_loop.call(self.children.tend)
+                self.host.io_loop.call(self.processes.tend)
         if refused:
             self.host.io_loop.call(self._context.deliver)
 
@@ -138,7 +138,7 @@ class ChildPool:
         with self.lock:
             return tuple(
                 RunningJob(job.token, job.id, job.name, link.pid, start_s, entry.number in begun)
-                for link in self.children.links if not link.dead
+                for link in self.processes.links if not link.dead
                 for begun in (link.work.begun(),)
                 for entry, start_s in link.work.runs() for job in (entry.job,)
             )
@@ -148,10 +148,10 @@ class ChildPool:
         self._refuse_in_io_loop("abandon")
         with self.lock:
             dropped = self.jobs.drop()
-            doomed = list(self.children.links)
+            doomed = list(self.processes.links)
             for link in doomed:
                 dropped += link.work.drop()
-                self.children.kill(link, "abandon")
+                self.processes.kill(link, "abandon")
             self.lock.wait_for(lambda: all(link.dead for link in doomed))
         return dropped
 
@@ -162,7 +162,7 @@ class ChildPool:
 
     def _hold(self) -> None:
         with self.lock:
-            self.jobs.hold(self.children.links)
+            self.jobs.hold(self.processes.links)
         self.host.io_loop.call(self._context.deliver)
 
     def stop(self, deadline_boot_s: float) -> None:
@@ -170,13 +170,13 @@ class ChildPool:
         self._refuse_in_io_loop("stop")
         self._hold()
         with self.lock:
-            self.children.stopping = True
-            self.host.io_loop.call(self.children.tend)
+            self.processes.stopping = True
+            self.host.io_loop.call(self.processes.tend)
             left_s = max(deadline_boot_s - self.host.clock.boot_s(), 0.0)
-            self.lock.wait_for(lambda: not self.children.links, left_s)
-            for link in self.children.links:
-                self.children.kill(link, "stop")
-            self.lock.wait_for(lambda: not self.children.links)
+            self.lock.wait_for(lambda: not self.processes.links, left_s)
+            for link in self.processes.links:
+                self.processes.kill(link, "stop")
+            self.lock.wait_for(lambda: not self.processes.links)
             self.host.io_loop.call(self._context.deliver)
             self.lock.wait_for(lambda: self._context.all_delivered)
         self.host.forget(self)

@@ -1,4 +1,4 @@
-"""The state that a pool's parts share: its lock, jobs, children, host and receiver of events."""
+"""The state that a pool's parts share: its lock, jobs, worker processes, host and receiver of events."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.hosts.io_loop import IoLoop
     from callboard.backends.executors.options import ExecutorOptions, Kind
-    from callboard.backends.executors.pools.link import ChildLink
-    from callboard.backends.executors.worker_process.base import ChildSettings
+    from callboard.backends.executors.pools.link import ProcessLink
+    from callboard.backends.executors.worker_process.base import ProcessSettings
     from callboard.core.ports import Clock, ExecutorEvents
     from callboard.core.records import Token
 
 _log = logging.getLogger("callboard.executors")
 _SOON_S: Final = 0.008
-"""The poll interval. A fully loaded child has at least 10 ms of work: half of AHEAD_MAX_S, or one whole job."""
+"""The poll interval. A fully loaded process has at least 10 ms of work: half of AHEAD_MAX_S, or one whole job."""
 _OFTEN_S: Final = 0.005
 """If jobs end within this time of each other, polling costs less than a frame for each."""
 _SHORT_S: Final = 1.0
 
 
-class ChildOwner(Protocol):
-    """The receiver of events about a child that it requested. Called in the I/O thread."""
+class ProcessOwner(Protocol):
+    """The receiver of events about a worker process that it requested. Called in the I/O thread."""
 
-    def forked(self, link: ChildLink) -> None:
-        """Handle a child that now has a pid."""
+    def forked(self, link: ProcessLink) -> None:
+        """Handle a worker process that now has a pid."""
         ...
 
-    def exited(self, link: ChildLink, status: int | None, refusal: str = "") -> None:
-        """Handle a child that has exited with all its descendants, or that never started because of `refusal`."""
+    def exited(self, link: ProcessLink, status: int | None, refusal: str = "") -> None:
+        """Handle a process that has exited with all its descendants, or that never started because of `refusal`."""
         ...
 
 
@@ -49,31 +49,31 @@ class ForkingHost(Protocol):
     io_loop: IoLoop
     up: bool
     start_error: str
-    template_pid: int
+    fork_server_pid: int
 
     @property
     def may_fork(self) -> bool:
-        """Return True if one more child may be asked for now."""
+        """Return True if one more worker process may be asked for now."""
         ...
 
     def wake(self) -> None:
-        """Prepare for a new child, restarting the template if it was unloaded. Runs in the I/O thread."""
+        """Prepare for a new worker process, restarting the fork server if it was unloaded. Runs in the I/O thread."""
         ...
 
-    def new_link(self, owner: ChildOwner, slots: int) -> ChildLink:
-        """Return a link to a child that is still to be forked. Raises OSError."""
+    def new_link(self, owner: ProcessOwner, slots: int) -> ProcessLink:
+        """Return a link to a worker process that is still to be forked. Raises OSError."""
         ...
 
-    def fork(self, link: ChildLink, settings: ChildSettings) -> None:
-        """Start a child. Runs in the I/O thread."""
+    def fork(self, link: ProcessLink, settings: ProcessSettings) -> None:
+        """Start a worker process. Runs in the I/O thread."""
         ...
 
-    def kill(self, link: ChildLink) -> None:
-        """Kill a child and its descendants. Runs in the I/O thread."""
+    def kill(self, link: ProcessLink) -> None:
+        """Kill a worker process and its descendants. Runs in the I/O thread."""
         ...
 
-    def signal(self, link: ChildLink, number: int) -> None:
-        """Signal only the child itself. Runs in the I/O thread."""
+    def signal(self, link: ProcessLink, number: int) -> None:
+        """Signal only the worker process itself. Runs in the I/O thread."""
         ...
 
     def announce(self) -> None:
@@ -93,34 +93,34 @@ class PoolContext:
     """A pool's shared state, all guarded by `lock`.
 
     Attributes:
-        links: All children that have not been dealt with after their death.
+        links: All worker processes that have not been dealt with after their death.
         lease_ns: No job starts after this instant of CLOCK_BOOTTIME.
     """
 
-    def __init__(self, host: ForkingHost, poll: Callable[[Sequence[ChildLink]], None]) -> None:
-        """Create the state. `poll` polls children that were sent jobs, and is called in the I/O thread."""
+    def __init__(self, host: ForkingHost, poll: Callable[[Sequence[ProcessLink]], None]) -> None:
+        """Create the state. `poll` polls worker processes that were sent jobs, and is called in the I/O thread."""
         self.host = host
         self.lock = threading.Condition()
         self.jobs = PoolJobs(host.options.timeout_s)
-        self.links: list[ChildLink] = []
+        self.links: list[ProcessLink] = []
         self.lease_ns = 0
         self.events: ExecutorEvents | None = None
         self._poll = poll
-        self._to_poll: list[ChildLink] = []
+        self._to_poll: list[ProcessLink] = []
         self._child_events: deque[ChildEvent] = deque()  # threads that read output add to it without the lock
         self._delivering = False
 
     # With the lock held, from any thread ------------------------------------------------------------------------------
 
     def place(self) -> None:
-        """Send pending jobs to children that accept them."""
+        """Send pending jobs to worker processes that accept them."""
         for link, timeout_s in self.jobs.place(self.links):
             self.given(link, timeout_s)
         if self.jobs.reserved:
             self.host.io_loop.call(self.deliver)
 
-    def given(self, link: ChildLink, timeout_s: float) -> None:
-        """Monitor a child that was just sent jobs whose shortest time limit is `timeout_s`.
+    def given(self, link: ProcessLink, timeout_s: float) -> None:
+        """Monitor a worker process that was just sent jobs whose shortest time limit is `timeout_s`.
 
         A single job reports its own end, so the I/O thread is not woken for it. The host's tick checks its time limit.
         """
@@ -128,23 +128,23 @@ class PoolContext:
         if link.work.held > 1 or timeout_s < _SHORT_S:
             self.attend(link)
 
-    def attend(self, link: ChildLink) -> None:
-        """Schedule a poll of a busy child, unless it reports every outcome and a time-limit check is scheduled."""
+    def attend(self, link: ProcessLink) -> None:
+        """Schedule a poll of a busy process, unless it reports every outcome and a time-limit check is scheduled."""
         limit = link.polls.limit
         covered = limit is not None and limit.call is not None and (
             limit.due_s <= self.host.clock.boot_s() + link.polls.shortest_s)
         if not covered or self.hurries(link) or (link.polls.relies and link.work.held > link.work.slots):
             self.poll_soon(link)
 
-    def hurries(self, link: ChildLink) -> bool:
-        """Return True if jobs are queued in the child and end so often that polling is cheaper than reports."""
+    def hurries(self, link: ProcessLink) -> bool:
+        """Return True if jobs are queued in the process and end so often that polling is cheaper than reports."""
         if link.work.held <= link.work.slots:
             return False
         pause_s = self.jobs.expectations.pause_s(len(self.links) * link.work.slots)
         return pause_s is not None and pause_s < _OFTEN_S
 
-    def poll_soon(self, link: ChildLink) -> None:
-        """Poll a child within 8 ms, if it holds jobs."""
+    def poll_soon(self, link: ProcessLink) -> None:
+        """Poll a worker process within 8 ms, if it holds jobs."""
         if self.hurries(link):
             link.polls.rely(on_polls=True)
         if link.work.held and not link.polls.poll_soon:
@@ -154,8 +154,8 @@ class PoolContext:
             else:
                 self.host.io_loop.call(lambda: self._plan_poll(link))
 
-    def _plan_poll(self, link: ChildLink) -> None:
-        """Add a child to the next poll, which all children share."""
+    def _plan_poll(self, link: ProcessLink) -> None:
+        """Add a process to the next poll, which all processes share."""
         if not self._to_poll:
             self.host.io_loop.later(self.host.clock.boot_s() + _SOON_S, self._planned_poll)
         self._to_poll.append(link)
@@ -170,18 +170,18 @@ class PoolContext:
                     continue
                 if self.hurries(link):
                     self.poll_soon(link)
-                elif link.work.held:  # an empty child may get jobs at any time, which schedules a poll
+                elif link.work.held:  # an empty worker process may get jobs at any time, which schedules a poll
                     link.polls.rely(on_polls=False)
         self._poll(links)
 
     def log_event(
-        self, event: str, link: ChildLink | None, token: Token | None = None, **fields: str | float | None,
+        self, event: str, link: ProcessLink | None, token: Token | None = None, **fields: str | float | None,
     ) -> None:
         """Queue an event for delivery."""
-        self.queue_event(ChildEvent(event, link.pid if link else self.host.template_pid, token, dict(fields)))
+        self.queue_event(ChildEvent(event, link.pid if link else self.host.fork_server_pid, token, dict(fields)))
 
     def queue_event(self, event: ChildEvent) -> None:
-        """Queue a child's event for delivery."""
+        """Queue a worker process's event for delivery."""
         self._child_events.append(event)
 
     @property

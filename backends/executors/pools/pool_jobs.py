@@ -1,4 +1,4 @@
-"""One pool's jobs: those pending, those in its children, and their undelivered outcomes."""
+"""One pool's jobs: those pending, those in its worker processes, and their undelivered outcomes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from callboard.core.storage.assignments import ranges_of
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from callboard.backends.executors.pools.link import ChildLink
+    from callboard.backends.executors.pools.link import ProcessLink
     from callboard.backends.executors.pools.pending_jobs import Waiting
     from callboard.backends.executors.pools.process_jobs import Span
     from callboard.core.records import ErrorRecord, TakenJob
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 _NS: Final = 1e9
 _LIMIT: Final = itemgetter(2)
 OUTGROWN: Final = "it took more memory than"
-"""The start of the kill reason for a child over its memory limit."""
+"""The start of the kill reason for a worker process over its memory limit."""
 _CRASH_CODES: Final = 0xC000_0000
 """The first of Windows's crash codes, which people look up in hexadecimal."""
 _CRASHES: Final = ("SIGSEGV", "SIGABRT", "SIGBUS", "SIGFPE", "SIGILL")
@@ -85,10 +85,10 @@ class PoolJobs:
                 self.accept(list(map(AssignedRange.of, assigned.each())))
         self.expectations.weigh(jobs, all_bytes)
 
-    def give_single(self, assigned: AssignedRange, links: Sequence[ChildLink]) -> tuple[ChildLink, float] | None:
-        """Send a single plain job straight to an empty child if none is pending, bypassing `accept` and `place`.
+    def give_single(self, assigned: AssignedRange, links: Sequence[ProcessLink]) -> tuple[ProcessLink, float] | None:
+        """Send a single plain job straight to an empty process if none is pending, bypassing `accept` and `place`.
 
-        Return that child and the job's time limit, or None if this fast path does not apply and nothing was done.
+        Return that process and the job's time limit, or None if this fast path does not apply and nothing was done.
         """
         job, bodies = assigned
         if (len(bodies) > 1 or self.holding or self._pending or self._withheld or job.careful or job.error is not None
@@ -103,8 +103,8 @@ class PoolJobs:
                 return link, timeout_s
         return None
 
-    def place(self, links: Sequence[ChildLink]) -> list[tuple[ChildLink, float]]:
-        """Send pending jobs to children. Return each child that got some, with their shortest time limit.
+    def place(self, links: Sequence[ProcessLink]) -> list[tuple[ProcessLink, float]]:
+        """Send pending jobs to processes. Return each process that got some, with their shortest time limit.
 
         For a careful job a slot is kept free: it starts when it is admitted.
         """
@@ -137,11 +137,11 @@ class PoolJobs:
         return [(open_links[position], min(map(_LIMIT, batch))) for position, batch in batches.items()]
 
     def admit(
-        self, tokens: Iterable[Token], refused: Iterable[Token], links: Iterable[ChildLink],
-    ) -> list[tuple[ChildLink, float]]:
+        self, tokens: Iterable[Token], refused: Iterable[Token], links: Iterable[ProcessLink],
+    ) -> list[tuple[ProcessLink, float]]:
         """Start `careful` jobs and release refused ones, ignoring any without a reservation. Return as `place` does."""
         keepers = {token: link for link in links for token in link.work.kept}
-        given: list[tuple[ChildLink, float]] = []
+        given: list[tuple[ProcessLink, float]] = []
         for token in tokens:
             link = keepers.get(token)
             if link is not None:
@@ -150,8 +150,8 @@ class PoolJobs:
         self._not_started(keepers[token].work.unkeep(token) for token in refused if token in keepers)
         return given
 
-    def collect(self, link: ChildLink) -> None:
-        """Collect the outcomes in a child's ring."""
+    def collect(self, link: ProcessLink) -> None:
+        """Collect the outcomes in a worker process's ring."""
         completed, returned, passed = link.work.collect()
         self.completed += completed
         for span in returned:
@@ -162,7 +162,7 @@ class PoolJobs:
         if passed:
             self._passed(link, passed)
 
-    def _returned(self, link: ChildLink, span: Span) -> None:
+    def _returned(self, link: ProcessLink, span: Span) -> None:
         (epoch, seq), completed, cancelled = span.token, EndKind.COMPLETED, link.work.cancelled
         for offset, (reported_s, result) in enumerate(link.memory.results(span.number, span.jobs)):
             token, duration_s = Token(epoch, seq + offset), reported_s if 0.0 <= reported_s < math.inf else 0.0
@@ -170,8 +170,8 @@ class PoolJobs:
                                if span.number + offset in cancelled
                                else RunEnd(token, completed, duration_s=duration_s, result=result))
 
-    def _passed(self, link: ChildLink, passed: Sequence[Span]) -> None:
-        """Handle revoked jobs that the child has skipped. Most were requeued long before."""
+    def _passed(self, link: ProcessLink, passed: Sequence[Span]) -> None:
+        """Handle revoked jobs that the worker process has skipped. Most were requeued long before."""
         held = [span for span in passed if not span.piece.taken_back]
         cancelled = [entry.token for index in link.work.cancelled for span in held
                      if 0 <= index - span.number < span.jobs and (entry := link.work.entry(index)) is not None]
@@ -180,7 +180,7 @@ class PoolJobs:
         self.accept_again([span.assigned for span in held], cancelled)
 
     def learn(self, stats: object) -> None:
-        """Update the expected durations from a child's statistics. Raises CodecError."""
+        """Update the expected durations from a worker process's statistics. Raises CodecError."""
         if not isinstance(stats, list):
             raise CodecError("statistics are a list")
         for entry in cast("list[object]", stats):
@@ -190,8 +190,8 @@ class PoolJobs:
                 case _:
                     raise CodecError("statistics are of name, count and ns")
 
-    def ended(self, link: ChildLink, message: list[Any]) -> EndKind | None:
-        """Record an outcome that a child reported, and return its effective kind. Raises CodecError."""
+    def ended(self, link: ProcessLink, message: list[Any]) -> EndKind | None:
+        """Record an outcome that a worker process reported, and return its effective kind. Raises CodecError."""
         match message:
             case [
                 int(index), int(kind), error, bool(permanent), retry_after_s, snooze_s, float(duration_s), result,
@@ -223,10 +223,10 @@ class PoolJobs:
         if self.holding:
             self._not_started(self._pending.clear())
 
-    def died(self, link: ChildLink, status: int | None, now_s: float) -> None:
-        """Settle all jobs of a dead child.
+    def died(self, link: ProcessLink, status: int | None, now_s: float) -> None:
+        """Settle all jobs of a dead worker process.
 
-        A service-wide stop signal may kill the children before or after the node begins to stop.
+        A service-wide stop signal may kill the worker processes before or after the node begins to stop.
         """
         maybe_stop = not link.killed_for and may_be_a_stop(status)
         self.collect(link)
@@ -267,7 +267,7 @@ class PoolJobs:
             self.others.append(RunEnd(token, EndKind.CANCELLED))
         return found
 
-    def hold(self, links: Iterable[ChildLink]) -> None:
+    def hold(self, links: Iterable[ProcessLink]) -> None:
         """Stop starting jobs, and release the waiting ones."""
         self.holding = True
         self.others += [end._replace(kind=EndKind.INTERRUPTED, error=_INTERRUPTED) for end in self.doubted.values()]
@@ -276,7 +276,7 @@ class PoolJobs:
         for link in links:
             self._not_started(link.work.take_back())
 
-    def recall(self, links: Iterable[ChildLink]) -> None:
+    def recall(self, links: Iterable[ProcessLink]) -> None:
         """Release pending jobs.
 
         While a suspect is tried, other suspects stay, as they wait for it and not for a slot.
@@ -284,9 +284,9 @@ class PoolJobs:
         suspect = any(link.work.kept.suspect for link in links)
         self._not_started(self._pending.recall() if suspect else self._pending.clear())
 
-    def withdraw(self, tokens: frozenset[Token], links: Iterable[ChildLink]) -> None:
+    def withdraw(self, tokens: frozenset[Token], links: Iterable[ProcessLink]) -> None:
         """End those of these jobs as NOT_STARTED that wait; the others that wait keep their order."""
-        self._withdrawn = tokens  # kept: where there is no barrier, a child returns its jobs later
+        self._withdrawn = tokens  # kept: where there is no barrier, a worker process returns its jobs later
         self.accept_again([*(assigned for link in links if not link.dead for assigned in link.work.take_back()),
                            *self._pending.clear()])
 

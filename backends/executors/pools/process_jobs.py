@@ -1,4 +1,4 @@
-"""The jobs sent to one child, by their positions in its ring buffer, with one object per piece of an assignment."""
+"""The jobs sent to one process, by their positions in its ring buffer, with one object per piece of an assignment."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ class Piece:
     """Jobs of one assignment that were sent together. Their indices are consecutive and don't wrap around the ring.
 
     Attributes:
-        first: The first job's index in the child.
+        first: The first job's index in the worker process.
         expected_s: The expected duration of each; UNKNOWN if their name has never run here.
-        taken_back: They were revoked, and keep their positions until the child has skipped them.
+        taken_back: They were revoked, and keep their positions until the worker process has skipped them.
     """
 
     first: int
@@ -78,7 +78,7 @@ def in_order(spans: Iterable[Span]) -> list[Span]:
     return sorted(spans, key=attrgetter("number"))
 
 
-class ChildJobs:
+class ProcessJobs:
     """The map from ring positions to pieces.
 
     Attributes:
@@ -114,7 +114,7 @@ class ChildJobs:
         self.next += jobs
 
     def free(self, index: int, jobs: int) -> None:
-        """Free positions to which the child no longer writes."""
+        """Free positions to which the worker process no longer writes."""
         at = index & MASK
         if jobs == 1:
             self._pieces[at], self._ring_buffer[at] = None, _COLLECTED

@@ -14,7 +14,7 @@ from callboard.backends.system import LINUX, block_allocations, used_bytes
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.backends.executors.pools.link import ChildLink
+    from callboard.backends.executors.pools.link import ProcessLink
     from callboard.backends.executors.pools.pool_context import PoolContext
 
 TICK_S: Final = 0.25
@@ -23,7 +23,7 @@ _FILL_BYTES_PER_S: Final = 2 << 30
 _POLL_MIN_S: Final = 0.02
 _POLL_MAX_S: Final = 5.0
 _LIST_S_PER_SLOT: Final = 0.002
-"""Listing a child's programs reads a file for each of its threads, so with many slots it is done less often."""
+"""Listing a process's programs reads a file for each of its threads, so with many slots it is done less often."""
 _MARGIN_MIN_BYTES: Final = 64 * MIB
 
 
@@ -35,10 +35,10 @@ class _Block(NamedTuple):
 
 
 class MemoryWatch:
-    """The limit of one child, from the moment when it is ready. Use with the pool's lock, in the I/O thread."""
+    """The limit of one process, from the moment when it is ready. Use with the pool's lock, in the I/O thread."""
 
-    def __init__(self, context: PoolContext, link: ChildLink, kill: Callable[[ChildLink, str], None]) -> None:
-        """Take the memory of the child and its programs as their baseline."""
+    def __init__(self, context: PoolContext, link: ProcessLink, kill: Callable[[ProcessLink, str], None]) -> None:
+        """Take the memory of the worker process and its programs as their baseline."""
         self._context = context
         self._link = link
         self._kill = kill
@@ -51,7 +51,7 @@ class MemoryWatch:
 
     @property
     def is_full(self) -> bool:
-        """True if the child was found over its limit, and still is."""
+        """True if the worker process was found over its limit, and still is."""
         pid = self._link.pid
         return pid in self._blocks and used_bytes(pid) > self._ceiling_bytes(pid)
 
@@ -77,7 +77,7 @@ class MemoryWatch:
                 host.io_loop.later(self._due_s, self._poll)
 
     def _ceiling_bytes(self, pid: int) -> int:
-        """Return the most that a process may use. A job's fork starts with the child's own baseline."""
+        """Return the most that a process may use. A job's fork starts with the worker process's own baseline."""
         return max(self._baselines[self._link.pid], self._baselines.get(pid, 0)) + self._limit_bytes
 
     def _enforce(self, pid: int) -> int:

@@ -1,4 +1,4 @@
-"""The node's end of the socket to one child."""
+"""The node's end of the socket to one worker process."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _PARTS_MAX: Final = 64
 """Unsent pieces that are offered to the socket at once."""
 
 
-class ChildSocket:
+class ProcessSocket:
     """A socket that carries frames and never blocks.
 
     Attributes:
@@ -50,7 +50,7 @@ class ChildSocket:
         self._sock.close()
 
     def write(self, data: bytes) -> None:
-        """Send data, buffering what does not fit. A broken socket is ignored, as the child's exit is reported."""
+        """Send data, buffering what does not fit. A broken socket is ignored, as the process's exit is reported."""
         if self.deferred is not None:
             self.deferred.append(data)
             return
@@ -89,7 +89,7 @@ class ChildSocket:
             self._io_loop.watch(self._sock.fileno(), self.reader)
 
     def read(self) -> tuple[list[list[Any]], bool]:
-        """Return the received frames, and whether the child has closed its end. Raises CodecError."""
+        """Return the received frames, and whether the worker process has closed its end. Raises CodecError."""
         frames: list[list[Any]] = []
         for _ in range(_READS_MAX):
             try:

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.executors.wire import ToChild, frame
+from callboard.backends.executors.wire import ToProcess, frame
 from callboard.core.execution.readiness import PROGRESS_S, SLOW_S, ReadySlots
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.backends.executors.pools.link import ChildLink
+    from callboard.backends.executors.pools.link import ProcessLink
     from callboard.backends.executors.pools.pool_context import PoolContext
 
 _STACK_S: Final = 0.5
-"""The time that a child gets beyond its start timeout, to print where it hangs."""
+"""The time that a worker process gets beyond its start timeout, to print where it hangs."""
 
 
-class ChildStarts:
-    """The starts of a pool's children. Use with the pool's lock, in the I/O thread."""
+class ProcessStarts:
+    """The starts of a pool's worker processes. Use with the pool's lock, in the I/O thread."""
 
-    def __init__(self, context: PoolContext, kill: Callable[[ChildLink, str], None]) -> None:
+    def __init__(self, context: PoolContext, kill: Callable[[ProcessLink, str], None]) -> None:
         """Start without a ready slot."""
         self._context = context
         self._kill = kill
@@ -39,10 +39,10 @@ class ChildStarts:
             start = link.start
             if start.awaits_slot and not link.ending and sum(one.start.slot == start.slot for one in links) == 1:
                 start.awaits_slot, start.since_s = False, self._context.host.clock.boot_s()
-                link.socket.write(frame(ToChild.START, self.deadline_s(link)))
+                link.socket.write(frame(ToProcess.START, self.deadline_s(link)))
 
-    def deadline_s(self, link: ChildLink) -> float:
-        """Return the time by which a child must be ready."""
+    def deadline_s(self, link: ProcessLink) -> float:
+        """Return the time by which a worker process must be ready."""
         return link.start.since_s + self._context.host.options.start_timeout_s
 
     def count(self, slots: int) -> None:
@@ -60,7 +60,7 @@ class ChildStarts:
             host.io_loop.call(context.events.on_readiness)
 
     def check(self) -> None:
-        """Kill the children whose start has timed out or is not needed any more, and log a long start."""
+        """Kill the worker processes whose start has timed out or is not needed any more, and log a long start."""
         context, host = self._context, self._context.host
         now_s = host.clock.boot_s()
         starting = [link for link in context.links if not (link.ready or link.killed_for or link.start.awaits_slot)]

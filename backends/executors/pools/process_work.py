@@ -1,4 +1,4 @@
-"""The work of one child: the jobs sent to it, their states, and its load."""
+"""The work of one worker process: the jobs sent to it, their states, and its load."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ from itertools import accumulate, starmap
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.pools.pending_jobs import Kept
-from callboard.backends.executors.pools.process_jobs import ChildJobs, Piece, Span, in_order
+from callboard.backends.executors.pools.process_jobs import Piece, ProcessJobs, Span, in_order
 from callboard.backends.executors.shared_memory import MASK, REVOKED, SharedState
-from callboard.backends.executors.wire import BATCH_MAX_BYTES, ToChild, frame
+from callboard.backends.executors.wire import BATCH_MAX_BYTES, ToProcess, frame
 from callboard.core.errors import QueueError
 from callboard.core.execution.child_death import SlotState
-from callboard.core.execution.placement import UNKNOWN, ChildLoad
+from callboard.core.execution.placement import UNKNOWN, ProcessLoad
 from callboard.core.records import Token, TokenRange
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.backends.executors.pools.pending_jobs import Waiting
-    from callboard.backends.executors.pools.process_socket import ChildSocket
+    from callboard.backends.executors.pools.process_socket import ProcessSocket
     from callboard.backends.executors.shared_memory import Barrier
     from callboard.core.records import AssignedRange
 
@@ -29,30 +29,30 @@ _RETURNED: Final = int(SlotState.RETURNED)
 _PASSED: Final = int(SlotState.PASSED)
 _OVER: Final = (_COMPLETED, _RETURNED, _PASSED)
 _PIECES_MAX: Final = 100
-"""The maximum number of pieces in a frame, which the child decodes all at once."""
+"""The maximum number of pieces in a frame, which the worker process decodes all at once."""
 
 
-class ChildWork:
-    """One child's slots and jobs, guarded by the pool's lock.
+class ProcessWork:
+    """One worker process's slots and jobs, guarded by the pool's lock.
 
     Attributes:
         ended: The number of jobs that ran and ended in it, with any outcome.
-        alone: It holds a job that needs the child to itself.
+        alone: It holds a job that needs the worker process to itself.
         kept: The `careful` jobs for which it reserves slots until they are admitted.
         stalled: Its running jobs take longer than expected, so no more are queued behind them.
         warned: The time at which each job, by index, was interrupted for its time limit or a cancellation.
         overran, cancelled: The indices of jobs for which it is killed if they keep running.
         garbled: Its shared memory is inconsistent, so a job must have overwritten it.
         revoked: Unstarted jobs with a lower index are revoked.
-        unskipped: The number of revoked jobs that the child has yet to skip.
+        unskipped: The number of revoked jobs that the worker process has yet to skip.
     """
 
-    def __init__(self, slots: int, socket: ChildSocket, memory: SharedState, barrier: Barrier) -> None:
+    def __init__(self, slots: int, socket: ProcessSocket, memory: SharedState, barrier: Barrier) -> None:
         """Start without jobs."""
         self._socket = socket
         self._memory = memory
         self._barrier = barrier
-        self._given = ChildJobs(memory.ring_buffer)
+        self._given = ProcessJobs(memory.ring_buffer)
         self._slots_ever = slots
         self.slots = slots
         self.alone = False
@@ -70,15 +70,15 @@ class ChildWork:
         self._unknown = 0
 
     def resize(self, slots: int) -> None:
-        """Change the slots of a child that has several. What runs may stay in a slot beyond their number."""
+        """Change the slots of a worker process that has several. What runs may stay in a slot beyond their number."""
         self.slots = slots
         self._slots_ever = max(self._slots_ever, slots)
-        self._socket.write(frame(ToChild.SLOTS, slots))
+        self._socket.write(frame(ToProcess.SLOTS, slots))
 
-    def load(self) -> ChildLoad:
-        """Return the child's load, for placement."""
+    def load(self) -> ProcessLoad:
+        """Return the worker process's load, for placement."""
         slow = self.stalled or self._unknown or self.kept.running or self.kept
-        return ChildLoad(self.slots, self.held + len(self.kept), UNKNOWN if slow else self._work_s)
+        return ProcessLoad(self.slots, self.held + len(self.kept), UNKNOWN if slow else self._work_s)
 
     def keep(self, waiting: Waiting) -> None:
         """Keep a slot free for a careful job."""
@@ -131,7 +131,7 @@ class ChildWork:
         """Send pieces with consecutive indices in one frame. Return those that fit no frame."""
         ranges = [(piece.assigned.job, piece.assigned.bodies[1:]) for piece in batch]
         try:
-            self._socket.write(frame(ToChild.RUN, batch[0].first, default_timeout_s, ranges))
+            self._socket.write(frame(ToProcess.RUN, batch[0].first, default_timeout_s, ranges))
         except QueueError:
             if len(batch) > 1:
                 return [assigned for piece in batch for assigned in self._send([piece], default_timeout_s)]
@@ -152,7 +152,7 @@ class ChildWork:
         return self._given.find(token)
 
     def forget(self, span: Span) -> None:
-        """Forget jobs that have ended or that the child has skipped."""
+        """Forget jobs that have ended or that the worker process has skipped."""
         self._forget(span.number, span.piece, span.jobs)
 
     def _forget(self, first: int, piece: Piece, jobs: int) -> None:
@@ -234,10 +234,10 @@ class ChildWork:
         return [self.unkeep(token) for token in list(self.kept)]
 
     def take_back(self) -> list[AssignedRange]:
-        """Revoke and return the unstarted jobs, in order. The child is guaranteed not to start them.
+        """Revoke and return the unstarted jobs, in order. The worker process is guaranteed not to start them.
 
-        Without a memory barrier, only jobs with a reserved slot, which the child does not know of, are returned here.
-        The child then reports each of the others as not started.
+        Without a memory barrier, only jobs with a reserved slot, which the process does not know of, are returned here.
+        The worker process then reports each of the others as not started.
         """
         kept = self.take_kept()
         self.revoked = self._memory.words[REVOKED] = self._given.next

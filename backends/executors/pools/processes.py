@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from callboard.backends.executors.options import MIB
 from callboard.backends.executors.pools.pool_jobs import how_it_ended
 from callboard.backends.executors.pools.process_memory import MemoryWatch
-from callboard.backends.executors.pools.process_starts import ChildStarts
+from callboard.backends.executors.pools.process_starts import ProcessStarts
 from callboard.backends.executors.shared_memory import BLOCKER, RECEIVED
-from callboard.backends.executors.wire import FromChild, ToChild, frame
-from callboard.backends.executors.worker_process.base import ChildSettings
+from callboard.backends.executors.wire import FromProcess, ToProcess, frame
+from callboard.backends.executors.worker_process.base import ProcessSettings
 from callboard.backends.executors.worker_process.program_output import new_marker, owner_in
 from callboard.backends.system import SOFT_SIGNAL, used_bytes
 from callboard.core.definitions.retry import backoff
@@ -22,49 +22,49 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from callboard.backends.executors.hosts.io_loop import Timer
-    from callboard.backends.executors.pools.link import ChildLink
+    from callboard.backends.executors.pools.link import ProcessLink
     from callboard.backends.executors.pools.pool_context import PoolContext
 
 _END_GRACE_S: Final = 5.0
-"""Seconds after which a child that was asked to exit, or whose socket closed, is killed."""
+"""Seconds after which a worker process that was asked to exit, or whose socket closed, is killed."""
 _CRASH_BASE_S: Final = 0.05
 _CRASH_MAX_S: Final = 5.0
 _GIVEN_UP_MAX: Final = 4
-"""The maximum number of abandoned children that wait for their other jobs to end before they are killed."""
+"""The maximum number of abandoned worker processes that wait for their other jobs to end before they are killed."""
 _RESPONSE_S: Final = 2.0
-"""Seconds within which a responsive child acknowledges that it is being given up."""
+"""Seconds within which a responsive worker process acknowledges that it is being given up."""
 _INTERRUPTED_S: Final = 0.5
-"""A job that blocks its event loop ends within this time once it was interrupted, or its child is killed."""
+"""A job that blocks its event loop ends within this time once it was interrupted, or its worker process is killed."""
 _STOP_ACK_S: Final = 1.0
-"""Seconds within which the node gets a service-wide stop signal that has already killed a child."""
+"""Seconds within which the node gets a service-wide stop signal that has already killed a worker process."""
 _RSS_EVERY_S: Final = 1.0
 _FEW_JOBS: Final = 100
 _TEXT_MAX: Final = 40_000  # a line of 8,192 bytes, each of them escaped
-_FROM_CHILDREN: Final = frozenset({
+_FROM_PROCESSES: Final = frozenset({
     "child.import_failed", "template.warning",
     "child.hook_failed", "job.hook_failed", "job.left_behind", "job.output", "job.output_dropped", "job.progress",
     "job.result_lost", "job.retry_after_failed", "job.step_failed", "job.usage", "job.warning",
 })
 
 
-class Children:
+class WorkerProcesses:
     """A pool's worker processes. Use with the pool's lock and, except for `wanted` and `able`, in the I/O thread.
 
     Attributes:
-        links: All children, including dead ones whose jobs are not yet handled.
+        links: All worker processes, including dead ones whose jobs are not yet handled.
         slots: The number of concurrent jobs.
-        stopping: No more children are created.
+        stopping: No more worker processes are created.
     """
 
     def __init__(self, context: PoolContext, slots: int) -> None:
-        """Start with no children."""
+        """Start with no worker processes."""
         self._context = context
         self._single = context.host.kind != "process"
         self.links = context.links
         self.slots = slots
         self.stopping = False
-        self.starts = ChildStarts(context, self.kill)
-        self._memory: dict[ChildLink, MemoryWatch] = {}
+        self.starts = ProcessStarts(context, self.kill)
+        self._memory: dict[ProcessLink, MemoryWatch] = {}
         self._crashes = 0
         self._fork_after_s = 0.0
         self._retry: Timer | None = None
@@ -72,7 +72,7 @@ class Children:
 
     @property
     def wanted(self) -> int:
-        """The number of children that the slots need."""
+        """The number of worker processes that the slots need."""
         return 0 if self.stopping else min(self.slots, 1) if self._single else self.slots
 
     @property
@@ -90,7 +90,7 @@ class Children:
             self.starts.count(self.slots)
 
     def tend(self) -> None:
-        """Make, drain and end children, so that there are as many as wanted."""
+        """Make, drain and end worker processes, so that there are as many as wanted."""
         context = self._context
         with context.lock:
             if not context.host.up:
@@ -138,7 +138,7 @@ class Children:
         if vacancies:
             self._context.host.wake()
         for slot, standby_for in vacancies[: 1 if self._refusal else None]:  # after a refusal, one at a time
-            if not self._context.host.may_fork:  # the template may have died at the last one
+            if not self._context.host.may_fork:  # the fork server may have died at the last one
                 return
             try:
                 link = self._context.host.new_link(self, self.slots if self._single else 1)
@@ -156,13 +156,13 @@ class Children:
             self._retry.cancel()
         self._retry = self._context.host.io_loop.later(self._fork_after_s, self.tend)
 
-    def _retire(self, link: ChildLink) -> None:
-        """Drain a child before its replacement exists, to free resources for that."""
+    def _retire(self, link: ProcessLink) -> None:
+        """Drain a worker process before its replacement exists, to free resources for that."""
         link.draining = True
         self._end_if_empty(link)
 
-    def _refused(self, why: str, standby_for: ChildLink | None) -> None:
-        """Handle the system's refusal to create a child. It is retried indefinitely, and logged once."""
+    def _refused(self, why: str, standby_for: ProcessLink | None) -> None:
+        """Handle the system's refusal to create a worker process. It is retried indefinitely, and logged once."""
         if standby_for is not None and not self._single:
             self._retire(standby_for)
         elif why != self._refusal and not any(link.draining for link in self.links):  # one that ends makes room
@@ -171,7 +171,7 @@ class Children:
             self._context.log_event("child.refused", None, reason=why[:300])
             self._context.host.io_loop.call(self._context.deliver)
 
-    def _fork(self, link: ChildLink) -> None:
+    def _fork(self, link: ProcessLink) -> None:
         context = self._context
         options = context.host.options
         link.set_lease(context.lease_ns)
@@ -191,28 +191,28 @@ class Children:
         marker = new_marker(link.memory)
         for output in link.outputs:
             output.marker = marker
-        settings = ChildSettings(context.host.kind, link.work.slots,
-                                 options.output_lines_per_s, options.output_line_max, self.starts.deadline_s(link),
-                                 link.start.slot, link.standby_for is not None and not self._single)
+        settings = ProcessSettings(context.host.kind, link.work.slots,
+                                   options.output_lines_per_s, options.output_line_max, self.starts.deadline_s(link),
+                                   link.start.slot, link.standby_for is not None and not self._single)
         context.host.fork(link, settings)
 
-    def _flush(self, link: ChildLink) -> None:
+    def _flush(self, link: ProcessLink) -> None:
         with self._context.lock:
             if not link.dead:
                 link.socket.flush()
 
     # Events from the host ---------------------------------------------------------------------------------------------
 
-    def forked(self, link: ChildLink) -> None:
-        """Start watching a child that now has a pid."""
+    def forked(self, link: ProcessLink) -> None:
+        """Start watching a worker process that now has a pid."""
         context = self._context
         with context.lock:
             link.socket.watch(reading=True)
             if link.killed_for:
                 context.host.kill(link)
 
-    def exited(self, link: ChildLink, status: int | None, refusal: str = "") -> None:
-        """Handle a child that has exited with all its descendants, or that never started because of `refusal`."""
+    def exited(self, link: ProcessLink, status: int | None, refusal: str = "") -> None:
+        """Handle a process that has exited with all its descendants, or that never started because of `refusal`."""
         context = self._context
         with context.lock:
             if link.dead:
@@ -254,18 +254,18 @@ class Children:
         if doubted:
             context.host.io_loop.later(context.host.clock.boot_s() + _STOP_ACK_S, settle)
 
-    def _tell_end(self, link: ChildLink, status: int | None) -> None:
+    def _tell_end(self, link: ProcessLink, status: int | None) -> None:
         if link.killed_for:
             return  # logged when it was killed
-        if not (link.ending or (link.recycle and status == 0)):  # a spoilt single-job child exits by itself
+        if not (link.ending or (link.recycle and status == 0)):  # a spoilt single-job worker process exits by itself
             self._context.log_event("child.died", link, status=how_it_ended(status))
         elif link.recycle:
             self._context.log_event("child.recycled", link, jobs=link.work.ended, rss_mb=link.rss.last_bytes // MIB)
         else:
             self._context.log_event("child.ended", link, jobs=link.work.ended)
 
-    def _last_words(self, link: ChildLink) -> None:
-        """Process the frames left in a dead child's socket. No writer can remain, so this terminates."""
+    def _last_words(self, link: ProcessLink) -> None:
+        """Process the frames left in a dead worker process's socket. No writer can remain, so this terminates."""
         gone = False
         try:
             while not gone:
@@ -278,11 +278,11 @@ class Children:
         except CodecError as error:
             self._context.log_event("child.killed", link, reason=f"protocol: {error}"[:300])
 
-    def _count_crash(self, link: ChildLink) -> None:
+    def _count_crash(self, link: ProcessLink) -> None:
         if link.work.ended:
             self._crashes = 0
             self._fork_after_s = 0.0  # its resources are free for a replacement
-        elif self._context.host.up and not (link.ending or link.killed_for):  # else it died of its template's death
+        elif self._context.host.up and not (link.ending or link.killed_for):  # else it died of its fork server's death
             self._back_off()
 
     def _back_off(self) -> None:
@@ -290,9 +290,9 @@ class Children:
         wait_s = backoff(Backoff(_CRASH_BASE_S, factor=2, cap_s=_CRASH_MAX_S), self._crashes + 1, draw=0.0)
         self._fork_after_s = self._context.host.clock.boot_s() + wait_s
 
-    # Frames from children ---------------------------------------------------------------------------------------------
+    # Frames from worker processes -------------------------------------------------------------------------------------
 
-    def _on_readable(self, link: ChildLink) -> None:
+    def _on_readable(self, link: ProcessLink) -> None:
         context = self._context
         if link.dead:
             return
@@ -318,36 +318,36 @@ class Children:
         if not later:  # else the next poll delivers these outcomes
             context.deliver()
 
-    def _obey(self, link: ChildLink, kind: int, rest: list[Any]) -> None:
+    def _obey(self, link: ProcessLink, kind: int, rest: list[Any]) -> None:
         """Handle a frame, with the lock held. Raises CodecError."""
         jobs = self._context.jobs
-        if kind == FromChild.WAKE and len(rest) == 1:
+        if kind == FromProcess.WAKE and len(rest) == 1:
             jobs.learn(rest[0])
-        elif kind == FromChild.RETIRING:
+        elif kind == FromProcess.RETIRING:
             self._retiring(link)
-        elif kind == FromChild.END and link.last_ends == [] and rest[1:2] != [EndKind.COMPLETED]:
+        elif kind == FromProcess.END and link.last_ends == [] and rest[1:2] != [EndKind.COMPLETED]:
             link.last_ends = [rest]  # else the job's retry could meet its old programs
-        elif kind == FromChild.END:
+        elif kind == FromProcess.END:
             if jobs.ended(link, rest) is EndKind.CANCELLED and not self._single:
                 self.kill(link, "cancel")  # with the programs that the job left
-        elif kind == FromChild.LOG:
+        elif kind == FromProcess.LOG:
             self._logged(link, _event_of(link, rest))
-        elif kind == FromChild.AWAITS_SLOT:
+        elif kind == FromProcess.AWAITS_SLOT:
             link.start.awaits_slot = True
             self._take_over(link)
-        elif kind == FromChild.READY:
+        elif kind == FromProcess.READY:
             self._ready(link)
         else:
             raise CodecError(f"a worker process sent a frame of kind {kind!r}"[:100])
 
-    def _retiring(self, link: ChildLink) -> None:
+    def _retiring(self, link: ProcessLink) -> None:
         link.draining = link.recycle = True
         self._context.jobs.accept_again(link.work.take_back())
         if not self._single:  # it exits by itself, after its on_child_stop hooks
             link.last_ends = []
             self._kill_later(link, self._context.host.clock.boot_s() + _END_GRACE_S, "it did not end")
 
-    def _logged(self, link: ChildLink, event: ChildEvent) -> None:
+    def _logged(self, link: ProcessLink, event: ChildEvent) -> None:
         link.usage.add_programs(event)
         self._context.queue_event(event)
         if event.event == "job.left_behind":
@@ -358,7 +358,7 @@ class Children:
         elif event.event == "child.import_failed":
             link.start.error = str(event.fields.get("reason"))
 
-    def _ready(self, link: ChildLink) -> None:
+    def _ready(self, link: ProcessLink) -> None:
         link.ready = True
         link.rss.initial_bytes = used_bytes(link.pid)
         self._memory[link] = MemoryWatch(self._context, link, self.kill)
@@ -368,17 +368,17 @@ class Children:
         self._take_over(link)
         self.starts.count(self.slots)
 
-    def _take_over(self, link: ChildLink) -> None:
-        """Drain the child that this one replaces, if there is one."""
+    def _take_over(self, link: ProcessLink) -> None:
+        """Drain the worker process that this one replaces, if there is one."""
         if link.standby_for is not None:
             link.standby_for.draining = True
             if self._single:
                 link.standby_for = None
         self._context.host.io_loop.call(self.tend)
 
-    # Ending children --------------------------------------------------------------------------------------------------
+    # Ending worker processes ------------------------------------------------------------------------------------------
 
-    def kill(self, link: ChildLink, reason: str) -> None:
+    def kill(self, link: ProcessLink, reason: str) -> None:
         """Kill it; its jobs are dealt with once it is dead. From any thread."""
         if link.killed_for or link.dead:
             return
@@ -387,12 +387,12 @@ class Children:
         self._context.jobs.accept_again(link.work.take_back())
         self._context.host.io_loop.call(lambda: self._kill(link))
 
-    def _kill(self, link: ChildLink) -> None:
+    def _kill(self, link: ProcessLink) -> None:
         if link.pid and not link.dead:
             self._context.host.kill(link)
         self._context.deliver()
 
-    def _kill_later(self, link: ChildLink, due_s: float, reason: str) -> None:
+    def _kill_later(self, link: ProcessLink, due_s: float, reason: str) -> None:
         def kill() -> None:
             with self._context.lock:
                 if not link.exiting:  # else it exited by itself, and is logged as such
@@ -400,8 +400,8 @@ class Children:
 
         self._context.host.io_loop.later(due_s, kill)
 
-    def give_up(self, link: ChildLink, indices: Iterable[int], now_s: float) -> None:
-        """Give up a child whose jobs keep running past their time limit."""
+    def give_up(self, link: ProcessLink, indices: Iterable[int], now_s: float) -> None:
+        """Give up a worker process whose jobs keep running past their time limit."""
         link.work.overran |= set(indices) - link.work.cancelled
         if not self._single:
             self.kill(link, "overrun" if link.work.overran else "cancel")
@@ -411,7 +411,7 @@ class Children:
             self._context.jobs.accept_again(link.work.take_back())
             due_s = now_s + self._context.host.options.replace_grace_s
             self._kill_later(link, due_s, "overrun")
-            link.socket.write(frame(ToChild.GIVEN_UP))
+            link.socket.write(frame(ToProcess.GIVEN_UP))
             self._context.host.io_loop.later(now_s + _RESPONSE_S, lambda: self._kill_unresponsive(link))
             given_up = [other for other in self.links if other.given_up and not other.killed_for]
             if len(given_up) > _GIVEN_UP_MAX:
@@ -419,8 +419,8 @@ class Children:
             self._context.host.io_loop.call(self.tend)
         self.checked(link)
 
-    def _kill_unresponsive(self, link: ChildLink, *, interrupted: bool = False) -> None:
-        """Interrupt a job that blocks its whole child, or else kill the child, as other jobs can't use their grace."""
+    def _kill_unresponsive(self, link: ProcessLink, *, interrupted: bool = False) -> None:
+        """Interrupt a job that blocks its whole process, or else kill that, as other jobs can't use their grace."""
         host = self._context.host
         with self._context.lock:
             if link.dead or link.memory.words[RECEIVED]:
@@ -435,15 +435,15 @@ class Children:
                 link.work.overran = {blocker}  # other overrunning jobs had no chance to end in time
             self.kill(link, "overrun")
 
-    def _gone(self, link: ChildLink) -> None:
-        """Handle a closed socket: the child is exiting, or a job closed a descriptor that it does not own."""
+    def _gone(self, link: ProcessLink) -> None:
+        """Handle a closed socket: the worker process is exiting, or a job closed a descriptor that it does not own."""
         if not (link.ending or self.stopping):
             self._context.host.wake()  # its replacement need not wait for its descendants to exit
         due_s = self._context.host.clock.boot_s() + _END_GRACE_S
         self._kill_later(link, due_s, "its socket closed" if not link.ending else "it did not end")
 
-    def checked(self, link: ChildLink) -> None:
-        """Check, after jobs have ended, whether a child should be killed, recycled or stopped."""
+    def checked(self, link: ProcessLink) -> None:
+        """Check, after jobs have ended, whether a worker process should be killed, recycled or stopped."""
         options = self._context.host.options
         if link.work.garbled:
             self.kill(link, "protocol: it skipped a job that had not been recalled")
@@ -459,19 +459,19 @@ class Children:
         if link.draining:
             self._end_if_empty(link)
 
-    def _end_if_empty(self, link: ChildLink) -> None:
+    def _end_if_empty(self, link: ProcessLink) -> None:
         busy = link.work.held or link.work.kept
         if not link.draining or busy or link.ending or link.killed_for or not (link.ready or link.start.awaits_slot):
             return
         link.ending = True
-        link.socket.write(frame(ToChild.END))
+        link.socket.write(frame(ToProcess.END))
         self._gone(link)
         for other in self.links:
             if other.standby_for is link:
                 other.standby_for = None
 
-    def _fat(self, link: ChildLink) -> bool:
-        """Return True if a child has grown too much. Warn if its first jobs did that, as they will in the next one."""
+    def _fat(self, link: ProcessLink) -> bool:
+        """Return True if a process has grown too much. Warn if its first jobs did that, as they will in the next."""
         now_s = self._context.host.clock.boot_s()
         is_full = link in self._memory and self._memory[link].is_full
         if now_s - link.rss.read_at_s < _RSS_EVERY_S and not is_full:
@@ -487,20 +487,20 @@ class Children:
         return True
 
 
-def _worth(link: ChildLink) -> tuple[bool, int, int]:
-    """Return a key by which the children that a shrinking pool ends come first."""
+def _worth(link: ProcessLink) -> tuple[bool, int, int]:
+    """Return a key by which the worker processes that a shrinking pool ends come first."""
     return link.ready, link.work.held, -(link.start.slot or 0)
 
 
-def _active(link: ChildLink) -> bool:
-    """Return True if a child counts towards the wanted number."""
+def _active(link: ProcessLink) -> bool:
+    """Return True if a worker process counts towards the wanted number."""
     old = link.standby_for
     return not (link.draining or link.ending or link.killed_for or link.dead) and (old is None or old.draining)
 
 
-def _event_of(link: ChildLink, rest: list[Any]) -> ChildEvent:
+def _event_of(link: ProcessLink, rest: list[Any]) -> ChildEvent:
     match rest:
-        case [str(event), token, fields] if event in _FROM_CHILDREN and isinstance(fields, dict):
+        case [str(event), token, fields] if event in _FROM_PROCESSES and isinstance(fields, dict):
             pass
         case _:
             raise CodecError("not an event")

@@ -1,4 +1,4 @@
-"""Polling of a pool's children for unreported completions, slow jobs and exceeded time limits."""
+"""Polling of a pool's worker processes for unreported completions, slow jobs and exceeded time limits."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.pools.pending_jobs import SUSPECT_S
 from callboard.backends.executors.shared_memory import FIRST_SLOT, OVERRUN
-from callboard.backends.executors.wire import ToChild, frame
+from callboard.backends.executors.wire import ToProcess, frame
 from callboard.backends.system import SOFT_SIGNAL
 from callboard.core.execution.overrun import Run, overruns
 from callboard.core.execution.prefetch import AHEAD_MAX_S
@@ -15,10 +15,10 @@ from callboard.core.execution.runs import EndKind, RunEnd
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.backends.executors.pools.link import ChildLink
+    from callboard.backends.executors.pools.link import ProcessLink
     from callboard.backends.executors.pools.pool_context import PoolContext
     from callboard.backends.executors.pools.process_jobs import Span
-    from callboard.backends.executors.pools.processes import Children
+    from callboard.backends.executors.pools.processes import WorkerProcesses
     from callboard.core.records import Token
 
 _EXTENDED_POLL_S: Final = 1.0
@@ -27,18 +27,18 @@ _SURE_S: Final = 0.001
 
 
 class Watchdog:
-    """The monitor of a pool's children. Call with the pool's lock held, except `poll`, which takes it itself."""
+    """The monitor of a pool's processes. Call with the pool's lock held, except `poll`, which takes it itself."""
 
-    def __init__(self, context: PoolContext, children: Children) -> None:
-        """Monitor these children."""
+    def __init__(self, context: PoolContext, processes: WorkerProcesses) -> None:
+        """Monitor these worker processes."""
         self._context = context
-        self._children = children
+        self._processes = processes
 
     def tick(self) -> None:
-        """Measure long runs, and poll the busy children that have no poll scheduled."""
+        """Measure long runs, and poll the busy worker processes that have no poll scheduled."""
         self._measure()
         with self._context.lock:
-            busy = (link for link in self._children.links if link.work.held)
+            busy = (link for link in self._processes.links if link.work.held)
             links = [link for link in busy if not link.polls.poll_soon and link.polls.limit is None]
         if links:
             self.poll(links)
@@ -47,7 +47,7 @@ class Watchdog:
         context = self._context
         now_s, is_shared = context.host.clock.boot_s(), context.host.kind != "process"
         with context.lock:
-            due = [(link, link.work.runs()) for link in self._children.links
+            due = [(link, link.work.runs()) for link in self._processes.links
                    if link.work.held and link.usage.due_s <= now_s]
         events = [event for link, runs in due for event in link.usage.read(link.pid, runs, now_s, is_shared=is_shared)]
         for event in events:
@@ -55,12 +55,12 @@ class Watchdog:
         if events:
             context.deliver()
 
-    def poll(self, links: Sequence[ChildLink]) -> None:
-        """Poll children: collect their outcomes, and handle jobs that run too long."""
+    def poll(self, links: Sequence[ProcessLink]) -> None:
+        """Poll worker processes: collect their outcomes, and handle jobs that run too long."""
         context = self._context
         with context.lock:
             now_s = context.host.clock.boot_s()
-            seen: list[tuple[ChildLink, list[tuple[Span, float]]]] = []
+            seen: list[tuple[ProcessLink, list[tuple[Span, float]]]] = []
             for link in links:
                 if link.dead or not link.pid:
                     continue
@@ -75,7 +75,7 @@ class Watchdog:
                 self._see_to(link, runs, now_s)
         context.deliver()
 
-    def _see_to(self, link: ChildLink, runs: list[tuple[Span, float]], now_s: float) -> None:
+    def _see_to(self, link: ProcessLink, runs: list[tuple[Span, float]], now_s: float) -> None:
         """Stop jobs that have overrun, and schedule the next poll."""
         context = self._context
         late = any(start_s + entry.piece.timeout_s <= now_s for entry, start_s in runs)
@@ -87,9 +87,9 @@ class Watchdog:
         for index in decision.soft:
             self._warn(link, index, now_s)
         if decision.soft:
-            context.host.wake()  # prepare a replacement, in case the child has to be given up
+            context.host.wake()  # prepare a replacement, in case the worker process has to be given up
         if decision.hard:
-            self._children.give_up(link, decision.hard, now_s)
+            self._processes.give_up(link, decision.hard, now_s)
         next_s = [] if decision.next_s is None else [decision.next_s]
         if extra_s:  # a step that ends early gives the rest of its time back
             next_s.append(now_s + _EXTENDED_POLL_S)
@@ -100,9 +100,9 @@ class Watchdog:
             next_s += [max([now_s + AHEAD_MAX_S, *map(_stalled_s, runs)]) + _SURE_S]
         if next_s:
             self._at(link, min(next_s))
-        self._children.checked(link)
+        self._processes.checked(link)
 
-    def _at(self, link: ChildLink, due_s: float) -> None:
+    def _at(self, link: ProcessLink, due_s: float) -> None:
         """Schedule a poll at this time, unless an earlier one is scheduled, which will schedule the next."""
         if link.polls.limit is not None and link.polls.limit.call is not None:
             if link.polls.limit.due_s <= due_s:
@@ -110,12 +110,12 @@ class Watchdog:
             link.polls.limit.cancel()
         link.polls.limit = self._context.host.io_loop.later(due_s, lambda: self._poll_late(link))
 
-    def _poll_late(self, link: ChildLink) -> None:
+    def _poll_late(self, link: ProcessLink) -> None:
         link.polls.limit = None
         self.poll([link])
 
-    def _stalled(self, link: ChildLink, runs: list[tuple[Span, float]], now_s: float) -> None:
-        """Move a child's queued jobs elsewhere if all its slots run jobs that take longer than expected."""
+    def _stalled(self, link: ProcessLink, runs: list[tuple[Span, float]], now_s: float) -> None:
+        """Move a worker process's queued jobs elsewhere if all its slots run jobs that take longer than expected."""
         if link.work.stalled or len(runs) < link.work.slots or link.work.held == len(runs):
             return
         if all(now_s > _stalled_s(run) for run in runs):
@@ -123,15 +123,15 @@ class Watchdog:
             self._context.jobs.accept_again(link.work.take_back())
             link.work.stalled = True  # again, because `take_back` resets it
 
-    def _warn(self, link: ChildLink, index: int, now_s: float) -> None:
+    def _warn(self, link: ProcessLink, index: int, now_s: float) -> None:
         link.work.warned[index] = now_s
         if self._context.host.kind == "process":
             link.memory.words[FIRST_SLOT + OVERRUN] = index
             self._context.host.signal(link, SOFT_SIGNAL)
         else:
-            link.socket.write(frame(ToChild.LIMIT, index))
+            link.socket.write(frame(ToProcess.LIMIT, index))
 
-    def suspect(self, link: ChildLink, token: Token) -> None:
+    def suspect(self, link: ProcessLink, token: Token) -> None:
         """Start the timer after which a running suspect is trusted and the next may start. Any thread may call this."""
         host = self._context.host
 
@@ -140,7 +140,7 @@ class Watchdog:
 
         host.io_loop.call(wait)
 
-    def _trust(self, link: ChildLink, token: Token) -> None:
+    def _trust(self, link: ProcessLink, token: Token) -> None:
         with self._context.lock:
             if link.work.kept.suspect != token or link.dead:
                 return  # it has ended
@@ -151,13 +151,13 @@ class Watchdog:
                 self.suspect(link, token)  # a slow machine: it has not even begun
 
     def cancel(self, token: Token) -> bool:
-        """Stop a job that a child has. Returns True if one has it."""
+        """Stop a job that a worker process has. Returns True if one has it."""
         context = self._context
-        for link in self._children.links:
+        for link in self._processes.links:
             if token in link.work.kept:
                 link.work.unkeep(token)
                 context.jobs.others.append(RunEnd(token, EndKind.CANCELLED))
-                context.host.io_loop.call(self._children.tend)
+                context.host.io_loop.call(self._processes.tend)
                 return True
             if (entry := link.work.find(token)) is not None:
                 taken = link.work.take_back()
@@ -169,14 +169,14 @@ class Watchdog:
                 return True
         return False
 
-    def _cancel_running(self, link: ChildLink, entry: Span) -> None:
+    def _cancel_running(self, link: ProcessLink, entry: Span) -> None:
         """Cancel a job that is running or, on a system that can't revoke jobs, is still queued."""
         link.work.cancelled.add(entry.number)
         if not any(run.number == entry.number for run, _ in link.work.runs()):
             return
         context = self._context
         if context.host.options.kill_grace_s <= 0 and context.host.kind == "process":
-            self._children.kill(link, "cancel")
+            self._processes.kill(link, "cancel")
         elif entry.number not in link.work.warned:
             now_s = context.host.clock.boot_s()
             self._warn(link, entry.number, now_s)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 def load_asyncio(jobs: Registry) -> None:
-    """Import asyncio if one of the jobs is async: else each child does it, within the time limit of its first one."""
+    """Import asyncio if one of the jobs is async: else each process does it, within the time limit of its first one."""
     if any(jobs.get(name).is_async for name in jobs.names()):
         import_module("asyncio")
 

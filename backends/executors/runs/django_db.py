@@ -59,7 +59,7 @@ async def in_database_thread(function: Callable[[], Any]) -> Any:
 
 
 def django_hook(job: JobContext) -> Any:
-    """Return the sync or async connection hook that fits the job, for a child with one shared event loop."""
+    """Return the sync or async connection hook that fits the job, for a worker process with one shared event loop."""
     definition = registry.find(job.name)
     return (django_async_connections if definition and definition.is_async else django_connections)(job)
 

@@ -26,8 +26,8 @@ from callboard.backends.executors.shared_memory import (
     SLOT_WORDS,
     START,
 )
-from callboard.backends.executors.wire import ToChild
-from callboard.backends.executors.worker_process.base import COMPLETED, NOT_STARTED, STARTED, ChildBase
+from callboard.backends.executors.wire import ToProcess
+from callboard.backends.executors.worker_process.base import COMPLETED, NOT_STARTED, STARTED, WorkerProcess
 from callboard.backends.executors.worker_process.output import break_down
 from callboard.backends.interpreter.process_state import running_loop, set_running_loop, surroundings
 from callboard.backends.interpreter.statements import interrupt_statements, limit_behind
@@ -60,7 +60,7 @@ class Slot:
         self.displaced = False
 
 
-class AsyncChild(ChildBase):
+class AsyncProcess(WorkerProcess):
     """A worker process that runs async jobs in its event loop."""
 
     def start(self, inherited: Inherited) -> None:
@@ -78,7 +78,7 @@ class AsyncChild(ChildBase):
         return ([django_hook], []) if uses_django() else ([], [])
 
     def wait(self, awaitable: Awaitable[Any], context: Context | None = None) -> Any:
-        """See `ChildBase`. The thread of a synchronous job may call this, too."""
+        """See `WorkerProcess`. The thread of a synchronous job may call this, too."""
         if threading.current_thread() is threading.main_thread():
             return self._loop.run_until_complete(self._loop.create_task(_awaited(awaitable), context=context))
         ended: Future[Any] = Future()
@@ -154,15 +154,15 @@ class AsyncChild(ChildBase):
 
     def _readable(self) -> None:
         for kind, *rest in self.receive(wait=False):
-            if kind == ToChild.RUN:
+            if kind == ToProcess.RUN:
                 self.take(*rest)
-            elif kind == ToChild.LIMIT:
+            elif kind == ToProcess.LIMIT:
                 self._limit(*rest)
-            elif kind == ToChild.GIVEN_UP:
+            elif kind == ToProcess.GIVEN_UP:
                 self.memory.words[RECEIVED] = 1
-            elif kind == ToChild.SLOTS:
+            elif kind == ToProcess.SLOTS:
                 self._resize(*rest)
-            elif kind == ToChild.END:
+            elif kind == ToProcess.END:
                 self._ended = True
                 self._loop.stop()
         self._blocked = False

@@ -28,7 +28,7 @@ from callboard.backends.executors.runs.django_db import (
 from callboard.backends.executors.runs.job_hooks import Around
 from callboard.backends.executors.runs.job_runner import Batch, Ending, Runs, in_a_line, with_timeout_message
 from callboard.backends.executors.shared_memory import CELL_MAX_BYTES, CELL_READS, CHECK, MASK, REVOKED, SharedState
-from callboard.backends.executors.wire import READ_BYTES, FrameReader, FromChild, ToChild, frame
+from callboard.backends.executors.wire import READ_BYTES, FrameReader, FromProcess, ToProcess, frame
 from callboard.backends.executors.worker_process.output import Channel, Output, lose_node
 from callboard.backends.interpreter import process_state
 from callboard.backends.interpreter.process_state import surroundings
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from callboard.core.records import Token
 
 Queued: TypeAlias = "tuple[Batch, int, bytes]"
-"""A job that waits in the child, with its index and its body."""
+"""A job that waits in the worker process, with its index and its body."""
 
 STARTED: Final = int(SlotState.STARTED)
 COMPLETED: Final = int(SlotState.COMPLETED)
@@ -58,18 +58,18 @@ REPORTED: Final = int(SlotState.REPORTED)
 RETURNED: Final = int(SlotState.RETURNED)
 PASSED: Final = int(SlotState.PASSED)
 WAKE_RUNS: Final = 256
-"""The maximum number of completions of one job name that a child gathers before reporting."""
+"""The maximum number of completions of one job name that a worker process gathers before reporting."""
 REPORT_NS: Final = 50_000_000
-"""The interval at which a child reports durations while the node polls for its completions."""
+"""The interval at which a worker process reports durations while the node polls for its completions."""
 
 NOT_STARTED: Final = 71
-"""Exit status of a child that could not begin: an on_child_start hook failed, or a connection could not be renewed."""
+"""Exit status of a process that could not begin: an on_child_start hook or the renewal of a connection failed."""
 
 _NOTHING: Final = (None, False, None, None, 0.0, None, None)
 
 
-class ChildSettings(NamedTuple):
-    """The settings that a child gets at startup.
+class ProcessSettings(NamedTuple):
+    """The settings that a worker process gets at startup.
 
     Attributes:
         kind: process, thread or asyncio.
@@ -88,9 +88,9 @@ class ChildSettings(NamedTuple):
 
 
 class Account:
-    """A child's unreported completions. Thread-safe.
+    """A worker process's unreported completions. Thread-safe.
 
-    Each frame wakes the node, so while the node is polling, a child with more work leaves completions to the poll.
+    Each frame wakes the node, so while the node is polling, a process with more work leaves completions to the poll.
     """
 
     def __init__(self, channel: Channel, memory: SharedState) -> None:
@@ -122,21 +122,21 @@ class Account:
                     stats.append((name, len(reported_ns), sum(reported_ns)))
         if stats:
             self._report_ns = boot_ns() + REPORT_NS
-            self._channel.send(frame(FromChild.WAKE, stats))
+            self._channel.send(frame(FromProcess.WAKE, stats))
 
 
-class ChildBase:
-    """A child's state.
+class WorkerProcess:
+    """A worker process's state.
 
     Attributes:
         waiting: Received jobs, in order. Any thread may take the first.
-        forked: This process was forked by a job, and must never run the child's loop.
+        forked: This process was forked by a job, and must never run the worker process's loop.
         spoilt: A job has changed this process irreversibly.
         around: The hook wrappers for sync (False) and async (True) jobs; None if there are no hooks.
         aio: The main thread's event loop, for async jobs and hooks.
     """
 
-    def __init__(self, sock: socket.socket, memory: SharedState, settings: ChildSettings, output: Output) -> None:
+    def __init__(self, sock: socket.socket, memory: SharedState, settings: ProcessSettings, output: Output) -> None:
         """Connect the parts; nothing runs yet."""
         self.settings = settings
         self.memory = memory
@@ -161,7 +161,7 @@ class ChildBase:
         self.output.disconnect()
 
     def start(self, inherited: Inherited) -> None:
-        """Prepare for the first job. On failure the child exits, and the node tries another."""
+        """Prepare for the first job. On failure the worker process exits, and the node tries another."""
         providers.engine().prepare_process()
         if uses_django():
             watch_connections()
@@ -188,9 +188,9 @@ class ChildBase:
             os.environ[SLOT_VARIABLE] = str(self.settings.slot)
         if not (self.settings.is_standby and hooks.child_start):
             return self.settings.start_deadline_s
-        self.channel.send(frame(FromChild.AWAITS_SLOT))
+        self.channel.send(frame(FromProcess.AWAITS_SLOT))
         match self.receive(wait=True):
-            case [[ToChild.START, float(deadline_s)]]:
+            case [[ToProcess.START, float(deadline_s)]]:
                 return deadline_s
             case _:  # END: it is not needed any more
                 os._exit(0)
@@ -282,11 +282,11 @@ class ChildBase:
         revoked = self.memory.words[REVOKED]
         if index >= revoked:
             self.memory.ring_buffer[index & MASK] = REPORTED
-            self.channel.send(frame(FromChild.END, index, int(EndKind.NOT_STARTED), *_NOTHING))
+            self.channel.send(frame(FromProcess.END, index, int(EndKind.NOT_STARTED), *_NOTHING))
             return
         self.memory.ring_buffer[index & MASK] = PASSED
         if not 0 < self.next_index() < revoked:  # the last revoked job notifies for all
-            self.channel.send(frame(FromChild.WAKE, ()))
+            self.channel.send(frame(FromProcess.WAKE, ()))
 
     def finish(self, run: Run, ending: Ending | None) -> Ending | bytes | None:
         """Flush a job's output, and return its outcome. `ending` is given if it raised."""
@@ -304,7 +304,7 @@ class ChildBase:
         if left := leftovers.describe():
             self.left_behind(run.token, left)
             if leftovers.is_broken or not leftovers.shares_process:
-                self.channel.send(frame(FromChild.RETIRING))
+                self.channel.send(frame(FromProcess.RETIRING))
 
     def report(self, index: int, ending: Ending | bytes, duration_ns: int) -> None:
         """Report a result, or an outcome other than a plain completion. A small result is left for the node's poll."""
@@ -316,14 +316,14 @@ class ChildBase:
                 return
             ending = Ending(EndKind.COMPLETED, result=ending)
         memory.ring_buffer[index & MASK] = REPORTED  # first: once the node has the frame, it may reuse the position
-        self.channel.send(frame(FromChild.END, index, int(ending.kind), ending.error, ending.permanent,
+        self.channel.send(frame(FromProcess.END, index, int(ending.kind), ending.error, ending.permanent,
                                 ending.retry_after_s, ending.snooze_s, duration_ns / NS, ending.result, ending.state))
 
     def ready(self) -> None:
-        """Snapshot the process state that every job should find, and report that this child is ready."""
+        """Snapshot the process state that every job should find, and report that this worker process is ready."""
         surroundings.settle()
         surroundings.lasts = self._lasts
-        self.channel.send(frame(FromChild.READY))
+        self.channel.send(frame(FromProcess.READY))
 
     def _lasts(self, what: str) -> None:
         job = job_here()

@@ -14,33 +14,33 @@ if TYPE_CHECKING:
     import socket
 
     from callboard.backends.executors.stop_signal import NodeStopSignal
-    from callboard.backends.executors.worker_process.base import ChildBase, ChildSettings
+    from callboard.backends.executors.worker_process.base import ProcessSettings, WorkerProcess
     from callboard.backends.executors.worker_process.output import Output
     from callboard.backends.interpreter.inherited_connections import Inherited
 
 _KINDS: Final = {
-    "process": ("process_loop", "ProcessChild"), "thread": ("thread_loop", "ThreadChild"),
-    "asyncio": ("async_loop", "AsyncChild"),
+    "process": ("process_loop", "SingleJobProcess"), "thread": ("thread_loop", "ThreadProcess"),
+    "asyncio": ("async_loop", "AsyncProcess"),
 }
 
 
-def child_class(kind: str) -> Any:
-    """Return the class for this kind of child. It is imported on demand, as asyncio alone takes 6 MiB."""
+def process_class(kind: str) -> Any:
+    """Return the class for this kind of worker process. It is imported on demand, as asyncio alone takes 6 MiB."""
     module, name = _KINDS[kind]
     return getattr(import_module(f"callboard.backends.executors.worker_process.{module}"), name)
 
 
-def live(sock: socket.socket, memory: SharedState, sign: NodeStopSignal, settings: ChildSettings, output: Output,
+def live(sock: socket.socket, memory: SharedState, sign: NodeStopSignal, settings: ProcessSettings, output: Output,
          inherited: Inherited) -> None:
     """Serve the node until it ends this process. Never returns."""
     Barrier().join()
     _reseed()
     sign.in_worker_process = True
     put_up(sign)
-    child: ChildBase = child_class(settings.kind)(sock, memory, settings, output)
-    child.start(inherited)
-    child.serve()
-    child.stop()
+    process: WorkerProcess = process_class(settings.kind)(sock, memory, settings, output)
+    process.start(inherited)
+    process.serve()
+    process.stop()
     for stream in (sys.stdout, sys.stderr):
         try:
             stream.flush()
@@ -50,7 +50,7 @@ def live(sock: socket.socket, memory: SharedState, sign: NodeStopSignal, setting
 
 
 def _reseed() -> None:
-    """Reseed numpy and torch, which unlike `random` would draw the same numbers in every forked child."""
+    """Reseed numpy and torch, which unlike `random` would draw the same numbers in every forked worker process."""
     for name in ("numpy.random", "torch"):
         if callable(seed := getattr(sys.modules.get(name), "seed", None)):
             seed()

@@ -1,4 +1,4 @@
-"""A child's outgoing data: ordered frames, and the lines that its jobs write to stdout and stderr."""
+"""A worker process's outgoing data: ordered frames, and the lines that its jobs write to stdout and stderr."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import traceback
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
-from callboard.backends.executors.wire import FromChild, frame
+from callboard.backends.executors.wire import FromProcess, frame
 from callboard.backends.system import LINUX
 from callboard.core.execution.output_limit import OutputLimit
 from callboard.core.job import end_job, job_here, log_fields
@@ -29,12 +29,12 @@ if TYPE_CHECKING:
 
 _WRITERS_MAX: Final = 5_000
 LOST_NODE: Final = 70
-"""Exit status of a child whose socket broke."""
+"""Exit status of a worker process whose socket broke."""
 
 
 def lose_node() -> NoReturn:
     """Exit because the node is gone or unreachable. Never returns."""
-    if not LINUX:  # else its template kills what it leaves
+    if not LINUX:  # else its fork server kills what it leaves
         from callboard.backends.system.families import end_own_family  # noqa: PLC0415 - only needed for such systems
 
         end_own_family()
@@ -53,7 +53,7 @@ def break_down() -> NoReturn:
 
 
 class Channel:
-    """The child's end of the socket. Frames go out whole and in order, from whichever thread sends."""
+    """The worker process's end of the socket. Frames go out whole and in order, from whichever thread sends."""
 
     def __init__(self, sock: socket.socket) -> None:
         """Take over the connected, blocking socket."""
@@ -89,7 +89,7 @@ class Channel:
 
     def log_event(self, event: str, token: Token | None, fields: dict[str, Any]) -> None:
         """Send a log event from inside user code."""
-        self.post(frame(FromChild.LOG, event, token, fields))
+        self.post(frame(FromProcess.LOG, event, token, fields))
 
 
 class _Lines:

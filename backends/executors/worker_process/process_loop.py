@@ -1,4 +1,4 @@
-"""A process child: one job at a time, in the main thread."""
+"""A single-job process: one job at a time, in the main thread."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.shared_memory import FIRST_SLOT, OVERRUN
 from callboard.backends.executors.usage import OwnUsage
-from callboard.backends.executors.wire import ToChild
-from callboard.backends.executors.worker_process.base import ChildBase
+from callboard.backends.executors.wire import ToProcess
+from callboard.backends.executors.worker_process.base import WorkerProcess
 from callboard.backends.executors.worker_process.program_output import MarkerWriter
 from callboard.backends.executors.worker_process.slot import Slot
 from callboard.backends.interpreter.process_state import surroundings
@@ -31,8 +31,8 @@ _HELPERS_S: Final = 0.2
 _POLL_S: Final = 0.01
 
 
-class ProcessChild(ChildBase):
-    """A child that runs its jobs one at a time, in order."""
+class SingleJobProcess(WorkerProcess):
+    """A worker process that runs its jobs one at a time, in order."""
 
     _interrupted = 0  # index of the job that TimeLimitExceeded was raised in
     _shield = 0  # above 0: a frame is being sent, and half a frame would be the end of the socket
@@ -48,21 +48,21 @@ class ProcessChild(ChildBase):
         self.channel.nudge = self._post
         signal.signal(SOFT_SIGNAL, self._on_signal)
         self.ready()
-        while not self.spoilt:  # else it exits with its subprocesses, and another child gets its jobs
+        while not self.spoilt:  # else it exits with its subprocesses, and another worker process gets its jobs
             frames = self.receive(wait=False)
             if not frames:
                 self.account.report()
                 frames = self.receive(wait=True)
             for kind, *rest in frames:
-                if kind == ToChild.END:
+                if kind == ToProcess.END:
                     return
-                if kind == ToChild.RUN:
+                if kind == ToProcess.RUN:
                     self.take(*rest)
             usage.restart(boot_ns())
             slot.work()
 
     def finish(self, run: Run, ending: Ending | None) -> Ending | bytes | None:
-        """See `ChildBase`."""
+        """See `WorkerProcess`."""
         self._markers.end()
         return super().finish(run, ending)
 
@@ -76,7 +76,7 @@ class ProcessChild(ChildBase):
             self.spoilt = self._slot.pauses = True
 
     def retire_if_needed(self, run: Run) -> None:
-        """See `ChildBase`. Here the threads and tasks of a job without steps count, too."""
+        """See `WorkerProcess`. Here the threads and tasks of a job without steps count, too."""
         if self._cancelled:  # the node kills it
             return
         leftovers = run.leftovers

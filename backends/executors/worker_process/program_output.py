@@ -1,6 +1,6 @@
 """Attribution of programs' output to the job that started them, where a process runs one job at a time.
 
-The node reads the pipes later, when another job may be running. So the child writes a marker line into them before a
+The node reads the pipes later, when another job may be running. So the process writes a marker line into them before a
 job's first program, and one after that job. Markers have a random number, so that no printed text can pass for one.
 """
 
@@ -26,7 +26,7 @@ class Owner(NamedTuple):
 
 
 def new_marker(memory: SharedState) -> bytes:
-    """Choose the start of a child's marker lines."""
+    """Choose the start of a worker process's marker lines."""
     memory.words[MARKER] = int.from_bytes(os.urandom(7))
     return _marker(memory)
 
@@ -45,7 +45,7 @@ def owner_in(text: bytes) -> Owner:
 
 
 class MarkerWriter:
-    """The child's side."""
+    """The worker process's side."""
 
     def __init__(self, memory: SharedState) -> None:
         """Copy descriptors 1 and 2, which a job may redirect to a file of its own."""

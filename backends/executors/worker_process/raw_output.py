@@ -1,4 +1,4 @@
-"""Capture of direct writes to a child's descriptors 1 and 2: by C code, a job's subprocesses, or a crash."""
+"""Capture of direct writes to a worker process's descriptors 1 and 2: by C code, a job's subprocesses, or a crash."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _REST_S: Final = 0.010
 """The pause after a pipe floods, which limits the node's time on it to a few per cent."""
 _MARKER_MAX_BYTES: Final = 1_024
 _LAST_S: Final = 0.5
-"""The longest wait for a dead child's remaining output."""
+"""The longest wait for a dead worker process's remaining output."""
 
 
 class RawOutput:

@@ -1,4 +1,4 @@
-"""A slot that is a thread: it runs the jobs that wait in its child, one after the other.
+"""A slot that is a thread: it runs the jobs that wait in its worker process, one after the other.
 
 Each extra call or object on the hot path costs a few per cent of an empty job.
 """
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
     from callboard.backends.executors.runs.aio import AsyncRunner
     from callboard.backends.executors.runs.job_runner import Batch, Run
     from callboard.backends.executors.usage import OwnUsage
-    from callboard.backends.executors.worker_process.base import ChildBase
+    from callboard.backends.executors.worker_process.base import WorkerProcess
 
 
 class Slot:
-    """One slot of a process child or a thread child.
+    """One slot of a single-job process or a thread pool's process.
 
     Attributes:
         at: The offset of the slot's words in shared memory.
@@ -37,7 +37,7 @@ class Slot:
         usage: Measures its runs, if it has the process to itself.
     """
 
-    def __init__(self, child: ChildBase, number: int, aio: AsyncRunner, tidy: Callable[[Run], None]) -> None:
+    def __init__(self, process: WorkerProcess, number: int, aio: AsyncRunner, tidy: Callable[[Run], None]) -> None:
         """Create a slot. `tidy` undoes a job's changes to the process, other than event loops."""
         self.number = number
         self.at = FIRST_SLOT + SLOT_WORDS * number
@@ -46,13 +46,14 @@ class Slot:
         self.run: Run | None = None
         self.pauses = False
         self.usage: OwnUsage | None = None
-        self._child = child
+        self._process = process
         self._tidy = tidy
 
     def work(self, took: Callable[[], None] | None = None) -> bool:
         """Run jobs until none waits or the slot pauses. Call `took` on the first; return False if it never was."""
-        child = self._child
-        words, marks, take, due = child.memory.words, child.memory.ring_buffer, child.waiting.popleft, child.account.due
+        process = self._process
+        words, marks = process.memory.words, process.memory.ring_buffer
+        take, due = process.waiting.popleft, process.account.due
         start_at, index_at = self.at + START, self.at + INDEX
         now_ns = boot_ns()
         while not self.pauses:
@@ -70,7 +71,7 @@ class Slot:
                 fence()
             if index < words[REVOKED] or now_ns > words[LEASE]:
                 words[index_at] = 0
-                child.pass_over(index)
+                process.pass_over(index)
                 now_ns = boot_ns()
                 continue
             ending = self._one(batch, index, data, now_ns)
@@ -79,12 +80,12 @@ class Slot:
             if ending is None:
                 marks[index & MASK] = COMPLETED
             else:
-                child.report(index, ending, spent_ns)
+                process.report(index, ending, spent_ns)
                 words[index_at] = 0
                 end_ns = boot_ns()
             batch.spent_ns.append(spent_ns)
             if due(batch.spent_ns, end_ns):
-                child.account.report()
+                process.account.report()
                 if self.usage is not None:  # a report is due after each long run
                     self.usage.ended(batch, index, now_ns, end_ns)
                 end_ns = boot_ns()
@@ -102,8 +103,8 @@ class Slot:
                 target.armed = index
                 copy_context().run(self._user_code, run)
             except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
-                self._child.leave_if_forked(error)
-                raised = self._child.runs.judge(run, limit_behind(error))
+                self._process.leave_if_forked(error)
+                raised = self._process.runs.judge(run, limit_behind(error))
             finally:
                 target.armed = 0
                 if target.asked:
@@ -112,22 +113,22 @@ class Slot:
             target.disarm()
             raised = unjudged(run, error)
         if any_left():
-            self._child.tidy_loops(run.token)
+            self._process.tidy_loops(run.token)
         self._tidy(run)
         self.run = None
         if raised is None and run.made is None and not run.has_logged:
             return run.result
-        return self._child.finish(run, raised)
+        return self._process.finish(run, raised)
 
     def _user_code(self, run: Run) -> None:
-        child = self._child
+        process = self._process
         enter_job(run)
-        child.memory.begin(self.at)
-        if child.around is not None:
-            run.returned(child.around[run.definition.is_async].call(run, self.aio.run))
+        process.memory.begin(self.at)
+        if process.around is not None:
+            run.returned(process.around[run.definition.is_async].call(run, self.aio.run))
             return
         result = run.call()
         if result is not None:
             run.returned(self.aio.run(result) if hasattr(result, "__await__") else result)
-        if child.forked:
-            child.leave_fork(None)
+        if process.forked:
+            process.leave_fork(None)

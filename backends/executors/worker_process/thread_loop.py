@@ -1,4 +1,4 @@
-"""A thread child: several slots, a thread for each; the main thread reads the socket."""
+"""A thread pool's process: several slots, a thread for each; the main thread reads the socket."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.runs.aio import AsyncRunner
 from callboard.backends.executors.shared_memory import RECEIVED
-from callboard.backends.executors.wire import ToChild
-from callboard.backends.executors.worker_process.base import ChildBase
+from callboard.backends.executors.wire import ToProcess
+from callboard.backends.executors.worker_process.base import WorkerProcess
 from callboard.backends.executors.worker_process.output import break_down
 from callboard.backends.executors.worker_process.slot import Slot
 from callboard.backends.interpreter.process_state import surroundings
@@ -26,8 +26,8 @@ QUICK_JOBS_MIN: Final = 8
 _STAND_BY_S: Final = 0.002
 
 
-class ThreadChild(ChildBase):
-    """A child that runs jobs concurrently, each entirely in one thread."""
+class ThreadProcess(WorkerProcess):
+    """A worker process that runs jobs concurrently, each entirely in one thread."""
 
     def serve(self) -> None:
         """Run jobs until the node says END."""
@@ -48,16 +48,16 @@ class ThreadChild(ChildBase):
             if self.channel.sock.fileno() not in ready:
                 continue
             for kind, *rest in self.receive(wait=False):
-                if kind == ToChild.RUN:
+                if kind == ToProcess.RUN:
                     self.take(*rest)
                     self._wakeup.call()
-                elif kind == ToChild.LIMIT:
+                elif kind == ToProcess.LIMIT:
                     self._limit(*rest)
-                elif kind == ToChild.GIVEN_UP:
+                elif kind == ToProcess.GIVEN_UP:
                     self.memory.words[RECEIVED] = 1
-                elif kind == ToChild.SLOTS:
+                elif kind == ToProcess.SLOTS:
                     self._resize(*rest)
-                elif kind == ToChild.END:
+                elif kind == ToProcess.END:
                     return
 
     def _resize(self, slots: int) -> None:
@@ -118,7 +118,7 @@ class ThreadChild(ChildBase):
             return True
 
 
-# The wake-up policy for the threads of a thread child. Quick jobs finish soonest on one thread: more would only contend
+# The wake-up policy for a worker process's threads. Quick jobs finish soonest on one thread: more would only contend
 # for the GIL and fragment the ranges of completed jobs. So while jobs wait and slots are idle, one slot is woken, and
 # it wakes the next once it has a job. If the others are making quick progress without it, it stands by until they slow
 # down.
@@ -131,7 +131,7 @@ def no_subscription() -> threading.Lock:
 
 
 class ThreadWakeup:
-    """The idle threads of a child. Thread-safe.
+    """The idle threads of a worker process. Thread-safe.
 
     Attributes:
         size: The total number of threads.

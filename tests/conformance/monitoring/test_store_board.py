@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from storekit import BOOM, Rig, ids, job
 
-from callboard.actors.leader import workflows as flows
+from callboard.actors.leader import workflows as leader_workflows
 from callboard.core.errors import InvalidArgument
 from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import DueTime, JobState, MinuteEntry, NewJob, OutcomeKind, WaitingCount
@@ -111,7 +111,7 @@ def test_workflows_by_their_state_the_newest_first(rig: Rig, monkeypatch, plans_
         for one in rig.run(session, count):
             kind = OutcomeKind.FAILED if one.id == "b~a" else OutcomeKind.COMPLETED
             rig.succeed(session, one, kind, **({"error": BOOM} if kind is OutcomeKind.FAILED else {}))
-        flows.settle(rig.store, rig.epoch, 500)
+        leader_workflows.settle(rig.store, rig.epoch, 500)
         rig.clock.advance(1.0)
     ended = {JobState.WAITING: [], JobState.COMPLETED: ["a", "c"], JobState.FAILED: ["b"], JobState.CANCELLED: ["d"]}
     assert {state: sorted(workflows(rig, state)) for state in ended} == ended

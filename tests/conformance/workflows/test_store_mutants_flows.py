@@ -18,7 +18,7 @@ from storetwins import Twins
 from suites import suite
 from workflowmutants import expect_caught, replaced
 
-from callboard.actors.leader import admission as leading
+from callboard.actors.leader import admission as leader_admission
 from callboard.backends.store.memory import base, table
 from callboard.backends.store.memory import kv as memory_kv
 from callboard.backends.store.redis import scripts
@@ -172,27 +172,27 @@ def test_a_planted_bug_fails_its_test(rule: str, place: str, tmp_path: Path, mon
 
 def operation_forgotten(patch: Patch) -> None:
     """The next act is decided though the last one got no answer, and that one is still heeded."""
-    patch.setattr(leading.AdmissionControl, "_answered", lambda _self, writer, write: writer.commit(write))
+    patch.setattr(leader_admission.AdmissionControl, "_answered", lambda _self, writer, write: writer.commit(write))
     without(memory_kv, expects=())(patch)
 
 
 def refusals_not_noticed(patch: Patch) -> None:
     """A refused change counts as applied."""
-    receipt = leading.admission_receipt
-    patch.setattr(leading, "admission_receipt", lambda steps, written:
+    receipt = leader_admission.admission_receipt
+    patch.setattr(leader_admission, "admission_receipt", lambda steps, written:
                   receipt(steps, written)._replace(moved=frozenset(step.row.id for step in steps)))
 
 
 def keys_given_back_with_others(patch: Patch) -> None:
     """Returning a key and granting it share one operation, of which the store may apply only the grant."""
-    steps_for_changes, first = leading._steps_for_changes, cycle((True, False))
-    patch.setattr(leading, "_steps_for_changes", lambda *more: [] if next(first) else steps_for_changes(*more))
+    steps_for_changes, first = leader_admission._steps_for_changes, cycle((True, False))
+    patch.setattr(leader_admission, "_steps_for_changes", lambda *more: [] if next(first) else steps_for_changes(*more))
 
 
 def first_poll_believed(patch: Patch) -> None:
     """A key holder that is not running counts as ended, though its feed item may be unread."""
-    advance = leading.AdmissionControl.advance
-    patch.setattr(leading.AdmissionControl, "advance", lambda self, writer, feed,
+    advance = leader_admission.AdmissionControl.advance
+    patch.setattr(leader_admission.AdmissionControl, "advance", lambda self, writer, feed,
                   **_: advance(self, writer, feed, more=False))
 
 
@@ -203,7 +203,7 @@ def paused_jobs_keep_their_keys(patch: Patch) -> None:
 
 def throttled_stops_nobody(patch: Patch) -> None:
     """A job admitted before its key was throttled still starts."""
-    patch.setattr(leading.AdmissionControl, "_stop", lambda *_: [])
+    patch.setattr(leader_admission.AdmissionControl, "_stop", lambda *_: [])
 
 
 def a_leave_is_good_for_any_run(patch: Patch) -> None:

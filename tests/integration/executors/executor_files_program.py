@@ -26,7 +26,7 @@ def main() -> None:
             for _ in range(8):
                 spare.enter_context(Path(__file__).open())
         polled = threading.Event()
-        for operation in [*[rig.pool.children.tend] * 50, polled.set]:
+        for operation in [*[rig.pool.processes.tend] * 50, polled.set]:
             rig.host.io_loop.call(operation)
         polled.wait()
         plans = sum(timer.call is not None for _, _, timer in list(rig.host.io_loop._timers))

@@ -16,5 +16,5 @@ def main() -> None:
         import_module("callboard.backends.executors.hosts.fork_host").REST_S = (0.0, 0.0)  # Linux alone has it
     with running(kind, slots=2) as rig:
         rig.start("grandchildren", path=started, gate_path=never, how=how)
-        Path(f"{started}.host").write_text(f"{rig.host.template_pid}\n")
+        Path(f"{started}.host").write_text(f"{rig.host.fork_server_pid}\n")
         threading.Event().wait()

@@ -160,7 +160,7 @@ def _pool_on(host, slots, lease_s):
         logger.removeHandler(troubles)
     assert not troubles.seen, troubles.seen[0]
     assert not recorder.doubled
-    assert not pool.children.links
+    assert not pool.processes.links
     assert set(recorder.ends) <= set(rig.submitted)
 
 

@@ -11,9 +11,9 @@ from kit import eventually
 from callboard.backends.executors.pools import process_work, watchdog
 from callboard.backends.executors.pools.pool_context import PoolContext
 from callboard.backends.executors.pools.pool_jobs import PoolJobs
-from callboard.backends.executors.pools.processes import Children
+from callboard.backends.executors.pools.processes import WorkerProcesses
 from callboard.backends.executors.shared_memory import CELL_MAX_BYTES, RING
-from callboard.backends.executors.wire import BATCH_MAX_BYTES, ToChild
+from callboard.backends.executors.wire import BATCH_MAX_BYTES, ToProcess
 from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.result import decode_result, encode_result
@@ -69,11 +69,11 @@ def test_assignment_is_one_frame_and_collected_completions_are_one_range(rig, mo
     rig.recorder.runs.clear()
     with rig.pool.lock:  # nobody collects meanwhile
         tokens = submit_range(rig, [""] * 50)
-        (child,) = rig.pool.children.links
+        (child,) = rig.pool.processes.links
         eventually(lambda: set(child.work.states().values()) == {2}, 20, "all have completed")
     assert rig.kinds(tokens) == DONE * 50
     assert rig.recorder.runs == [(tokens[0], 50)]
-    assert [len(parts[3]) for parts in frames if parts[0] == ToChild.RUN] == [1]
+    assert [len(parts[3]) for parts in frames if parts[0] == ToProcess.RUN] == [1]
 
 
 def test_an_error_cuts_it(rig):
@@ -121,7 +121,7 @@ def test_a_job_that_waits_in_the_child_is_cancelled_alone(rig, log, monkeypatch,
 @pytest.mark.parametrize("offset", [0, 2, 4])
 def test_a_job_that_waits_in_the_line_is_cancelled_alone(rig, log, offset):
     rig.pool.resize(0)
-    eventually(lambda: not rig.pool.children.links, 20, "no child is left")
+    eventually(lambda: not rig.pool.processes.links, 20, "no child is left")
     tokens = submit_range(rig, [""] * 5, log)
     rig.pool.cancel(tokens[offset])
     rig.pool.resize(1)
@@ -151,8 +151,9 @@ def test_rest_of_an_assignment_does_not_start_after_the_lease_expires(rig, log):
 def test_a_death_cuts_it_and_loses_no_result(rig, log, monkeypatch):
     monkeypatch.setattr(PoolContext, "hurries", lambda _, child: child.work.held > child.work.slots)
     monkeypatch.setattr(watchdog.Watchdog, "poll", lambda *_: None)  # results are left to a look that never comes
-    (dying,), reads = rig.pool.children.links, Children._on_readable
-    monkeypatch.setattr(Children, "_on_readable", lambda children, child: child is dying or reads(children, child))
+    (dying,), reads = rig.pool.processes.links, WorkerProcesses._on_readable
+    monkeypatch.setattr(WorkerProcesses, "_on_readable",
+                        lambda children, child: child is dying or reads(children, child))
     tokens = submit_range(rig, ["waits"] + ["returns", ""] * 5 + ["dies"] + [""] * 5, log)
     Path(f"{log}.go").touch()
     assert rig.kinds(tokens) == DONE * 11 + [EndKind.CHILD_DIED] + DONE * 5

@@ -210,7 +210,7 @@ def test_reserved_job_is_reported_again_when_its_child_dies(rig, tmp_path):
     eventually(lambda: pids(started), 20, "the other runs")
     tokens = [careful(rig, "nothing")]
     reserved(rig, *tokens)
-    for link in list(rig.pool.children.links):
+    for link in list(rig.pool.processes.links):
         os.kill(link.pid, signal.SIGKILL)
     assert rig.end(other).kind is EndKind.CHILD_DIED
     reserved(rig, *tokens, times=2)
@@ -223,7 +223,7 @@ def test_shrinking_to_nothing_and_growing_again_keeps_it(rig):
     token = careful(rig, "nothing")
     reserved(rig, token)
     rig.pool.resize(0)
-    eventually(lambda: not rig.pool.children.links, 20, "no child is left")
+    eventually(lambda: not rig.pool.processes.links, 20, "no child is left")
     rig.pool.admit([token])  # nothing is kept for it any more
     rig.pool.resize(1)
     reserved(rig, token, times=2)

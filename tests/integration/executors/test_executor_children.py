@@ -83,7 +83,7 @@ def test_a_child_that_was_large_from_the_start_is_kept(kind, tmp_path):
     with running(kind, slots=1, app=(str(app),), recycle_rss_mb=100) as rig:
         for _ in range(3):
             assert rig.run("nothing").kind == EndKind.COMPLETED
-            (child,) = rig.pool.children.links
+            (child,) = rig.pool.processes.links
             assert not child.recycle
             child.rss.read_at_s = 0.0  # it is looked at again after the next job
         assert len(rig.recorder.of("child.started")) == 1
@@ -101,7 +101,7 @@ def test_slots_may_change_while_a_child_is_on_its_way(kind):
 def test_a_child_is_replaced_after_a_job_never_before(kind):
     with running(kind, slots=1, recycle_jobs=0, recycle_rss_mb=0) as rig:
         rig.recorder.wait(lambda recorder: recorder.of("child.started"), "the child is ready")
-        (child,) = rig.pool.children.links
+        (child,) = rig.pool.processes.links
         assert not child.recycle
         assert rig.run("grows", mebibytes=20).kind == EndKind.COMPLETED
         rig.recorder.wait(lambda recorder: recorder.of("child.recycled"), "it is replaced")

@@ -83,7 +83,7 @@ def test_a_signal_to_all_processes_of_a_node_that_stops_is_no_failure_of_the_job
         if reported == "before":
             rig.pool.hold()
         (run,) = rig.pool.running()
-        os.kill(run.child_pid if struck == "child" else rig.host.template_pid, signal.SIGTERM)
+        os.kill(run.child_pid if struck == "child" else rig.host.fork_server_pid, signal.SIGTERM)
         if reported == "behind":
             eventually(lambda: not rig.pool.running(), 10, "its process is dead")
             assert not rig.recorder.ends
@@ -136,7 +136,7 @@ def test_a_lost_job_is_given_an_empty_child_and_nothing_behind_it(rig, tmp_path)
     eventually(lambda: pids(started), 10, "the lost job runs")
     behind = rig.submit(*(rig.job("usually_fast") for _ in range(5)))
     assert [run.token for run in rig.pool.running()] == [lost]
-    assert all(link.work.held == 1 for link in rig.pool.children.links if link.work.held)
+    assert all(link.work.held == 1 for link in rig.pool.processes.links if link.work.held)
     go.touch()
     assert rig.kinds([lost, *behind]) == [EndKind.COMPLETED] * 6
 
@@ -145,7 +145,7 @@ def test_a_lost_job_is_given_an_empty_child_and_nothing_behind_it(rig, tmp_path)
 def test_other_slots_change_the_memory_limit_and_cost_no_child(rig):
     rig.run("nothing")
     rig.pool.resize(3)
-    eventually(lambda: rig.pool.children.links[0].work.slots == 3, 10, "the child was told")
+    eventually(lambda: rig.pool.processes.links[0].work.slots == 3, 10, "the child was told")
     rig.run("nothing")
     assert not rig.recorder.of("job.left_behind")
 
@@ -318,7 +318,7 @@ def test_jobs_that_kill_their_children_one_after_the_other_are_no_fault_of_the_c
         for _ in range(5):  # in each child it is the first, and the last
             assert rig.run("exits_hard", status=1).kind == EndKind.CHILD_DIED
             assert not rig.pool.readiness().error
-        assert rig.pool.children._crashes == 0
+        assert rig.pool.processes._crashes == 0
         assert rig.run("nothing").kind == EndKind.COMPLETED
 
 

@@ -49,7 +49,7 @@ def test_a_node_that_can_have_no_more_files_says_so_and_works_with_the_children_
 def test_a_child_whose_pidfd_found_no_room_is_a_child_all_the_same():
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     with running("process", slots=1) as rig:
-        children = rig.pool.children
+        children = rig.pool.processes
 
         def fork_another():
             children.slots = 2
@@ -78,7 +78,7 @@ def crowded(monkeypatch):
             open_files = fork_host.open_files
 
             def open_or_refuse():
-                if len(rig.pool.children.links) < 3:
+                if len(rig.pool.processes.links) < 3:
                     return open_files()
                 raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
 

@@ -9,9 +9,9 @@ import pytest
 from executor_kit import lasting_hosts, pids
 from kit import eventually
 
-from callboard.backends.executors.pools.processes import Children
+from callboard.backends.executors.pools.processes import WorkerProcesses
 from callboard.backends.executors.shared_memory import CHECK
-from callboard.backends.executors.wire import FromChild, frame
+from callboard.backends.executors.wire import FromProcess, frame
 from callboard.backends.executors.worker_process import base
 from callboard.backends.executors.worker_process.base import REPORT_NS, WAKE_RUNS, Account
 from callboard.core.execution.runs import EndKind
@@ -31,14 +31,14 @@ def test_jobs_of_some_milliseconds_do_not_each_wake_the_node(rig, monkeypatch, b
     if not barrier:
         monkeypatch.setattr(rig.host._barrier, "cross", lambda: False)
     rig.run("dozes", seconds=0.005)  # what it takes is known from now on
-    reads, real = itertools.count(), Children._obey
+    reads, real = itertools.count(), WorkerProcesses._obey
 
     def obey(children, link, kind, rest):
-        if kind == FromChild.WAKE:
+        if kind == FromProcess.WAKE:
             next(reads)
         real(children, link, kind, rest)
 
-    monkeypatch.setattr(Children, "_obey", obey)
+    monkeypatch.setattr(WorkerProcesses, "_obey", obey)
     tokens = rig.submit(*(rig.job("dozes", seconds=0.005) for _ in range(JOBS)))
     assert rig.kinds(tokens) == [EndKind.COMPLETED] * JOBS
     assert next(reads) < JOBS / 2
@@ -102,7 +102,7 @@ def test_child_leaves_completions_to_an_upcoming_poll(account, sent):
     words[CHECK] = 0
     completes(made)
     made.report()  # there is no more to be said
-    assert sent == [frame(FromChild.WAKE, [("a", 2, 6)])]
+    assert sent == [frame(FromProcess.WAKE, [("a", 2, 6)])]
 
 
 def test_child_always_reports_many_completions(account, sent):

@@ -51,7 +51,7 @@ def import_error(*app, **options):
     with pytest.raises(AppImportFailed) as caught:
         host.start()
     host.stop()
-    assert not host.template_pid or not alive(host.template_pid)
+    assert not host.fork_server_pid or not alive(host.fork_server_pid)
     return str(caught.value)
 
 
@@ -237,7 +237,7 @@ def test_a_template_that_dies_is_started_again_and_no_job_is_lost(kind, tmp_path
         eventually(lambda: len(pids(started)) == 2, 10, "both run")
         waiting = rig.submit(*(rig.job("nothing") for _ in range(20)))
         children = {run.child_pid for run in rig.pool.running()}
-        os.kill(rig.host.template_pid, signal.SIGKILL)
+        os.kill(rig.host.fork_server_pid, signal.SIGKILL)
         ended = EndKind.CHILD_DIED if kind == "process" else EndKind.NEIGHBOUR_DIED
         assert rig.kinds(tokens) == [ended] * 2
         assert not any(alive(pid) for pid in children)
@@ -254,8 +254,8 @@ def test_without_pidfds_the_death_of_a_template_is_seen_too(tmp_path):
     with running("process", slots=1, app=(app,)) as rig:
         token = rig.start("gate", path=str(tmp_path / "go"), started=str(tmp_path / "started"))
         (child,) = eventually(lambda: pids(tmp_path / "started"), 10, "it runs")
-        assert rig.pool.children.links[0].pidfd == -1
-        os.kill(rig.host.template_pid, signal.SIGKILL)
+        assert rig.pool.processes.links[0].pidfd == -1
+        os.kill(rig.host.fork_server_pid, signal.SIGKILL)
         assert rig.end(token).kind == EndKind.CHILD_DIED
         assert not alive(child)
         assert rig.run("nothing").kind == EndKind.COMPLETED
@@ -268,10 +268,10 @@ def test_children_that_are_being_forked_when_the_template_dies_are_forked_by_the
         rig.recorder.wait(lambda recorder: recorder.of("child.started"), "the first child")
 
         def grow_under_a_dead_template():  # in the pump's thread, which has not heard of the death
-            os.kill(rig.host.template_pid, signal.SIGKILL)
-            os.waitid(os.P_PID, rig.host.template_pid, os.WEXITED | os.WNOWAIT)
-            rig.pool.children.slots = 5
-            rig.pool.children.tend()
+            os.kill(rig.host.fork_server_pid, signal.SIGKILL)
+            os.waitid(os.P_PID, rig.host.fork_server_pid, os.WEXITED | os.WNOWAIT)
+            rig.pool.processes.slots = 5
+            rig.pool.processes.tend()
 
         rig.host.io_loop.call(grow_under_a_dead_template)
         rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 6, "five children of the next template")
@@ -285,7 +285,7 @@ def test_children_that_die_with_their_template_are_replaced_as_soon_as_there_is_
     monkeypatch.setattr(processes, "_CRASH_MAX_S", 1e6)
     with running("process", slots=4) as rig:
         rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 4, "its children")
-        os.kill(rig.host.template_pid, signal.SIGKILL)
+        os.kill(rig.host.fork_server_pid, signal.SIGKILL)
         rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 8, "those of the next template")
 
 
@@ -295,14 +295,14 @@ def test_children_are_forked_in_groups_so_that_no_answer_finds_its_socket_full()
     """Some 280 messages fill a socket in each direction."""
     with running("process", slots=1) as rig:
         rig.recorder.wait(lambda recorder: recorder.of("child.started"), "the first child")
-        os.kill(rig.host.template_pid, signal.SIGSTOP)
+        os.kill(rig.host.fork_server_pid, signal.SIGSTOP)
         asked = threading.Event()
         rig.pool.resize(400)
         rig.host.io_loop.call(asked.set)
         assert asked.wait(DEADLINE_S)
-        assert len(rig.pool.children.links) <= 101
+        assert len(rig.pool.processes.links) <= 101
         rig.pool.resize(2)
-        os.kill(rig.host.template_pid, signal.SIGCONT)
+        os.kill(rig.host.fork_server_pid, signal.SIGCONT)
         assert rig.run("nothing").kind == EndKind.COMPLETED
         assert not rig.recorder.of("template.died")
 
@@ -314,14 +314,15 @@ def test_children_are_killed_in_groups_too(tmp_path):
         rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 300, "all children")
         for _ in range(300):
             rig.start("hangs", path=str(tmp_path / "seen"), how="sleep")
-        os.kill(rig.host.template_pid, signal.SIGSTOP)
+        os.kill(rig.host.fork_server_pid, signal.SIGSTOP)
         asked = threading.Event()
         abandoning = threading.Thread(target=rig.pool.abandon)
         abandoning.start()
-        eventually(lambda: all(link.killed_for for link in rig.pool.children.links), DEADLINE_S, "all are to be killed")
+        eventually(lambda: all(link.killed_for for link in rig.pool.processes.links), DEADLINE_S,
+                   "all are to be killed")
         rig.host.io_loop.call(asked.set)
         assert asked.wait(DEADLINE_S)
-        os.kill(rig.host.template_pid, signal.SIGCONT)
+        os.kill(rig.host.fork_server_pid, signal.SIGCONT)
         abandoning.join(DEADLINE_S)
         assert rig.run("nothing").kind == EndKind.COMPLETED
         assert not rig.recorder.of("template.died")
@@ -344,7 +345,7 @@ def test_a_template_that_cant_be_started_again_is_tried_until_it_can(monkeypatch
     with running("process", slots=1) as rig:
         with monkeypatch.context() as rebuilt:  # as a virtual environment may be under a running node
             rebuilt.setattr(sys, "executable", "/no/such/python")
-            os.kill(rig.host.template_pid, signal.SIGKILL)
+            os.kill(rig.host.fork_server_pid, signal.SIGKILL)
             rig.recorder.wait(lambda recorder: len(recorder.of("template.died")) >= 3, "two starts that failed")
         assert "could not be started: FileNotFoundError: [Errno 2]" in rig.recorder.of(
             "template.died")[1].fields["reason"]
@@ -357,7 +358,7 @@ def test_app_that_no_longer_imports_is_reported_with_the_reason(tmp_path):
     app = script(tmp_path, "import executor_app\n")
     with running("process", slots=1, app=(app,)) as rig:
         script(tmp_path, "import executor_app\nraise ValueError('the cause')\n")
-        os.kill(rig.host.template_pid, signal.SIGKILL)
+        os.kill(rig.host.fork_server_pid, signal.SIGKILL)
         rig.recorder.wait(lambda recorder: len(recorder.of("template.died")) >= 2, "an import that failed")
         script(tmp_path, "import executor_app\n")
         assert rig.run("nothing").kind == EndKind.COMPLETED
@@ -408,7 +409,7 @@ def check_a_stopped_host():
         with running("process", slots=3) as rig:
             rig.run("exits_hard", status=1)
             rig.run("nothing")
-            template = rig.host.template_pid
+            template = rig.host.fork_server_pid
         assert not alive(template)
         with pytest.raises(ProcessLookupError):
             os.kill(template, 0)  # it has been reaped too

@@ -6,7 +6,7 @@ import tracemalloc
 from contextlib import closing
 
 from callboard.backends.executors.hosts.fork_host import open_files
-from callboard.backends.executors.pools.link import ChildLink
+from callboard.backends.executors.pools.link import ProcessLink
 from callboard.backends.executors.shared_memory import Barrier
 
 MIB = 1 << 20
@@ -27,7 +27,7 @@ class Loop:
 
 def test_unread_data_is_not_copied_repeatedly():
     loop = Loop()
-    with closing(ChildLink(1, 1, loop, Barrier(), open_files())) as link:
+    with closing(ProcessLink(1, 1, loop, Barrier(), open_files())) as link:
         link.socket.writer = link.socket.flush
         frames = [bytes([number]) * MIB for number in range(12)] + [bytes([number]) * 10 for number in range(200)]
         theirs = link.child_fds[0]

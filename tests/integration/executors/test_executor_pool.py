@@ -110,7 +110,7 @@ def test_running_jobs_stay_visible_after_shrinking_and_growing(rig, latches):
 
 def test_no_slots_take_nothing_and_some_again_take_what_waited(rig):
     rig.pool.resize(0)
-    eventually(lambda: not rig.pool.children.links, 20, "no child is left")
+    eventually(lambda: not rig.pool.processes.links, 20, "no child is left")
     assert rig.pool.capacity() == 0
     token = rig.start("nothing")
     assert rig.pool.running() == ()
@@ -234,7 +234,7 @@ def test_recall_gives_back_a_suspect_that_waits_for_a_slot(rig, latches):
 def test_hold_takes_back_what_waits_inside_of_children(rig, latches):
     for _ in range(5):
         rig.run("usually_fast")
-    links = rig.pool.children.links
+    links = rig.pool.processes.links
     eventually(lambda: sum(link.work.slots for link in links if link.ready) == 2, 20, "each of the two has a child")
     blocked = rig.submit(*(rig.job("usually_fast", path=str(latches.go)) for _ in range(2)))
     behind = rig.submit(*(rig.job("usually_fast") for _ in range(50)))

@@ -85,9 +85,9 @@ def test_a_process_that_outlasts_the_start_timeout_shows_where_and_is_replaced(t
 def test_a_stop_does_not_wait_for_a_process_that_still_loads(tmp_path, monkeypatch):
     monkeypatch.setattr(process_starts, "SLOW_S", 0.1)
     with running("process", 1, app=app_with(tmp_path, LOADS)) as rig:
-        eventually(lambda: rig.pool.children.links, DEADLINE_S, "a process")
+        eventually(lambda: rig.pool.processes.links, DEADLINE_S, "a process")
         rig.pool.resize(0)
-        eventually(lambda: not rig.pool.children.links, DEADLINE_S, "its end")
+        eventually(lambda: not rig.pool.processes.links, DEADLINE_S, "its end")
 
 
 @pytest.mark.slow

@@ -31,12 +31,12 @@ def program(pid):
 
 def guards(rig):
     """Return whether the template's process has become a guard."""
-    return "guard.py" in program(rig.host.template_pid)
+    return "guard.py" in program(rig.host.fork_server_pid)
 
 
 def rests(rig):
     eventually(lambda: guards(rig), 30, "the template rests")
-    return rig.host.template_pid
+    return rig.host.fork_server_pid
 
 
 def test_resting_fork_server_is_small_and_its_child_continues(kind):
@@ -111,7 +111,7 @@ def test_a_guard_and_its_child_that_are_found_dead_together_are_replaced(kind, m
     monkeypatch.setattr(fork_host, "REST_S", (0.0, 1e6))  # a second guard would notice the dead child, too
     with running(kind) as rig:
         guard, busy, dead = rests(rig), threading.Event(), threading.Event()
-        (link,) = rig.pool.children.links
+        (link,) = rig.pool.processes.links
         rig.host.io_loop.call(lambda: (busy.set(), dead.wait(30)))
         assert busy.wait(30)
         os.kill(guard, signal.SIGKILL)

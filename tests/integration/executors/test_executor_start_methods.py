@@ -83,7 +83,7 @@ def test_a_fork_server_that_spawns_frees_the_app_and_returns_to_its_folder(tmp_p
     monkeypatch.chdir(tmp_path)
     with running("process", 1, app=("app.py",), start_method="spawn") as rig:
         completes(rig, "check", forked=False)
-        status = Path(f"/proc/{rig.host.template_pid}/status").read_text()
+        status = Path(f"/proc/{rig.host.fork_server_pid}/status").read_text()
         assert int(status.partition("VmRSS:")[2].split()[0]) < 100 << 10
 
 

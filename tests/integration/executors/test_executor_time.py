@@ -113,7 +113,7 @@ def test_the_others_notice_nothing_of_a_kill(rig, kind, tmp_path):
         rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 2, "a replacement")
         assert rig.run("nothing").kind == EndKind.COMPLETED
         assert {bad, other}.isdisjoint(rig.recorder.ends)
-        (old,) = [link for link in rig.pool.children.links if link.given_up]
+        (old,) = [link for link in rig.pool.processes.links if link.given_up]
         eventually(lambda: old.memory.words[RECEIVED], 10, "the old child says that it works on, or it would be killed")
     go.touch()
     assert rig.end(other).kind == EndKind.COMPLETED

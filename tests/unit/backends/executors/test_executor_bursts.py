@@ -7,8 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from callboard.backends.executors.worker_process import main
-from callboard.backends.executors.worker_process import output as child_io
+from callboard.backends.executors.worker_process import main, output
 from callboard.core.execution.output_limit import OutputLimit
 
 
@@ -23,11 +22,11 @@ def test_the_middle_of_a_burst_is_dropped_and_counted():
 
 def test_the_last_lines_of_a_burst_are_sent_while_the_job_goes_on(monkeypatch):
     clock, timers, events = SimpleNamespace(monotonic=lambda: 1.5), [], []
-    monkeypatch.setattr(child_io, "time", clock)
-    monkeypatch.setattr(child_io.Output, "_start_timer", lambda self: timers.append(self._tell_held))
-    output = child_io.Output()
-    output.connect(SimpleNamespace(log_event=lambda _event, _token, fields: events.append(fields)), 2, 100)
-    output.write("stdout", 1, b"a\nb\nc\nd\ne\nf\n")
+    monkeypatch.setattr(output, "time", clock)
+    monkeypatch.setattr(output.Output, "_start_timer", lambda self: timers.append(self._tell_held))
+    captured = output.Output()
+    captured.connect(SimpleNamespace(log_event=lambda _event, _token, fields: events.append(fields)), 2, 100)
+    captured.write("stdout", 1, b"a\nb\nc\nd\ne\nf\n")
     clock.monotonic = lambda: 2.0
     timers[0]()
     assert [one.get("line", one.get("lines")) for one in events] == ["a", "b", 2, "e", "f"]

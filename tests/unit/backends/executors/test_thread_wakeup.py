@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from kit import eventually
 
-from callboard.backends.executors.worker_process import thread_loop as module
+from callboard.backends.executors.worker_process import thread_loop
 from callboard.backends.executors.worker_process.thread_loop import (
     QUICK_JOBS_MIN,
     QUICK_NS,
@@ -30,7 +30,7 @@ def child(monkeypatch):
         made.wakeup.rest(no_subscription())
         made.awake.append(number)
 
-    monkeypatch.setattr(module, "boot_ns", now_ns)
+    monkeypatch.setattr(thread_loop, "boot_ns", now_ns)
     made.wakeup = ThreadWakeup(lambda: made.looks.pop(0) if len(made.looks) > 1 else made.looks[0], lambda: False)
     made.wakeup.size = 3
     threads = [threading.Thread(target=rests, args=(number,), daemon=True) for number in range(2)]

@@ -5,11 +5,11 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.execution.placement import UNKNOWN, ChildLoad, Need
+from callboard.core.execution.placement import UNKNOWN, Need, ProcessLoad
 from callboard.core.execution.placement import place as place_groups
 from callboard.core.execution.prefetch import AHEAD_MAX_S, HELD_MAX
 
-IDLE = ChildLoad(slots=1, held=0, work_s=0.0)
+IDLE = ProcessLoad(slots=1, held=0, work_s=0.0)
 FAST = (1 / 1024, Need.ROOM)  # about a millisecond, and sums of it are exact
 NEW = (UNKNOWN, Need.ROOM)
 CAREFUL = (1 / 1024, Need.SLOT)
@@ -28,7 +28,7 @@ def test_each_job_gets_a_free_slot_before_any_waits_behind_another():
 
 
 def test_without_a_free_slot_a_job_goes_behind_the_least_expected_work():
-    busy = [ChildLoad(1, 1, 0.009), ChildLoad(1, 1, 0.002), ChildLoad(1, 1, 0.005)]
+    busy = [ProcessLoad(1, 1, 0.009), ProcessLoad(1, 1, 0.002), ProcessLoad(1, 1, 0.005)]
     assert place([FAST], busy) == [1]
 
 
@@ -52,49 +52,49 @@ def test_an_unknown_job_may_wait_behind_fast_ones():
 
 def test_nothing_is_put_behind_a_job_that_was_lost():
     assert place([LOST, FAST], [IDLE]) == [0]
-    assert place([LOST, FAST, FAST], [IDLE, ChildLoad(1, 1, 0.0)]) == [0, 1, 1]
+    assert place([LOST, FAST, FAST], [IDLE, ProcessLoad(1, 1, 0.0)]) == [0, 1, 1]
 
 
 def test_a_job_that_was_lost_waits_for_an_empty_child_and_holds_the_line():
-    assert place([LOST, FAST], [ChildLoad(1, 1, 0.0)]) == []
-    assert place([LOST, FAST], [ChildLoad(10, 1, 0.0)]) == []  # a thread child with nine free slots
-    assert place([LOST, FAST], [ChildLoad(10, 0, 0.0)]) == [0]
+    assert place([LOST, FAST], [ProcessLoad(1, 1, 0.0)]) == []
+    assert place([LOST, FAST], [ProcessLoad(10, 1, 0.0)]) == []  # a thread child with nine free slots
+    assert place([LOST, FAST], [ProcessLoad(10, 0, 0.0)]) == [0]
 
 
 def test_a_careful_job_waits_for_a_free_slot_and_nothing_waits_behind_it():
-    assert place([CAREFUL, FAST], [ChildLoad(1, 1, 0.0)]) == []
+    assert place([CAREFUL, FAST], [ProcessLoad(1, 1, 0.0)]) == []
     assert place([CAREFUL, FAST], [IDLE]) == [0]
-    assert place([CAREFUL, FAST, FAST], [IDLE, ChildLoad(1, 1, 0.0)]) == [0, 1, 1]
+    assert place([CAREFUL, FAST, FAST], [IDLE, ProcessLoad(1, 1, 0.0)]) == [0, 1, 1]
     assert sorted(place([CAREFUL] * 3, [IDLE] * 2)) == [0, 1]
 
 
 def test_a_careful_job_takes_one_of_many_slots_and_the_others_go_on():
-    assert place([CAREFUL, FAST, CAREFUL, FAST], [ChildLoad(3, 0, 0.0)]) == [0, 0, 0]
-    assert place([FAST, CAREFUL], [ChildLoad(1, 0, 0.0)]) == [0]
+    assert place([CAREFUL, FAST, CAREFUL, FAST], [ProcessLoad(3, 0, 0.0)]) == [0, 0, 0]
+    assert place([FAST, CAREFUL], [ProcessLoad(1, 0, 0.0)]) == [0]
 
 
 def test_a_child_with_several_slots_fills_them_first_whatever_runs():
-    assert place([NEW] * 5, [ChildLoad(slots=4, held=0, work_s=0.0)]) == [0, 0, 0, 0]
+    assert place([NEW] * 5, [ProcessLoad(slots=4, held=0, work_s=0.0)]) == [0, 0, 0, 0]
 
 
 def test_work_ahead_is_shared_by_the_slots_of_a_child():
-    placed = place([FAST] * 1_000, [ChildLoad(slots=10, held=0, work_s=0.0)])
+    placed = place([FAST] * 1_000, [ProcessLoad(slots=10, held=0, work_s=0.0)])
     assert 200 <= len(placed) <= 223
 
 
 def test_a_slot_of_many_is_free_soon_though_each_job_takes_long():
-    assert len(place([(0.02, Need.ROOM)] * 100, [ChildLoad(slots=10, held=10, work_s=0.2)])) == 9
-    assert place([(0.03, Need.ROOM)], [ChildLoad(slots=1, held=1, work_s=0.03)]) == []
+    assert len(place([(0.02, Need.ROOM)] * 100, [ProcessLoad(slots=10, held=10, work_s=0.2)])) == 9
+    assert place([(0.03, Need.ROOM)], [ProcessLoad(slots=1, held=1, work_s=0.03)]) == []
 
 
 def test_without_children_everything_waits():
     assert place([FAST], []) == []
-    assert place([FAST], [ChildLoad(0, 0, 0.0)]) == []
+    assert place([FAST], [ProcessLoad(0, 0, 0.0)]) == []
 
 
 loads = st.lists(
     st.builds(
-        lambda slots, held, work_s: ChildLoad(slots, held, work_s if held else 0.0),
+        lambda slots, held, work_s: ProcessLoad(slots, held, work_s if held else 0.0),
         st.integers(0, 4), st.integers(0, 6), st.sampled_from([0.0, 0.004, 0.02, UNKNOWN]),
     ),
     max_size=5,
@@ -146,15 +146,15 @@ def test_a_group_is_shared_out_in_one_piece_for_each_child():
 
 
 def test_a_group_takes_all_free_slots_before_any_of_it_waits():
-    assert dict(place_groups([(*FAST, 4)], [ChildLoad(1, 1, 0.0), ChildLoad(3, 0, 0.0), IDLE])) == {1: 3, 2: 1}
+    assert dict(place_groups([(*FAST, 4)], [ProcessLoad(1, 1, 0.0), ProcessLoad(3, 0, 0.0), IDLE])) == {1: 3, 2: 1}
 
 
 def test_rest_of_a_group_blocks_later_jobs():
-    assert place_groups([(*NEW, 3), (*FAST, 1)], [ChildLoad(2, 0, 0.0)]) == [(0, 2)]
+    assert place_groups([(*NEW, 3), (*FAST, 1)], [ProcessLoad(2, 0, 0.0)]) == [(0, 2)]
 
 
 def test_a_group_fills_a_child_up_to_the_bound():
-    assert place_groups([(0.000_001, Need.ROOM, 4_096)], [ChildLoad(10, 7, 0.0)]) == [(0, HELD_MAX - 7)]
+    assert place_groups([(0.000_001, Need.ROOM, 4_096)], [ProcessLoad(10, 7, 0.0)]) == [(0, HELD_MAX - 7)]
 
 
 @given(st.sampled_from([1 / 16_384, 1 / 1024, 1 / 64, 5.0, UNKNOWN]), st.integers(1, 400), loads)

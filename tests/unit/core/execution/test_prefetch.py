@@ -22,7 +22,7 @@ from callboard.core.execution.prefetch import (
 def test_a_name_that_never_ran_is_unknown_and_asks_for_nothing_ahead():
     fresh = Expectations()
     assert fresh.of("a") is None
-    assert fresh.room(children=10, slots=10) == 0
+    assert fresh.room(processes=10, slots=10) == 0
 
 
 def test_the_average_of_a_name_is_its_own():
@@ -49,23 +49,23 @@ def test_no_op_jobs_make_room_for_batches_but_within_bounds():
     learned = Expectations()
     learned.add("a", 1_000, 0.001)
     assert learned.of("a") == OVERHEAD_S
-    assert 0.99 * HELD_MAX < learned.room(children=1, slots=1) <= HELD_MAX
-    assert learned.room(children=10, slots=10) == PREFETCH_MAX
-    assert learned.room(children=1, slots=10) == HELD_MAX  # ten threads in one child
-    assert learned.room(children=0, slots=0) == 0
+    assert 0.99 * HELD_MAX < learned.room(processes=1, slots=1) <= HELD_MAX
+    assert learned.room(processes=10, slots=10) == PREFETCH_MAX
+    assert learned.room(processes=1, slots=10) == HELD_MAX  # ten threads in one child
+    assert learned.room(processes=0, slots=0) == 0
 
 
 def test_jobs_of_a_millisecond_get_twenty_ahead_for_each_slot():
     learned = Expectations()
     learned.add("a", 1, 0.001)
-    assert learned.room(children=1, slots=1) == 20
-    assert learned.room(children=4, slots=4) == 80
+    assert learned.room(processes=1, slots=1) == 20
+    assert learned.room(processes=4, slots=4) == 80
 
 
 def test_long_jobs_get_none_ahead():
     learned = Expectations()
     learned.add("a", 1, 0.5)
-    assert learned.room(children=4, slots=4) == 0
+    assert learned.room(processes=4, slots=4) == 0
 
 
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(-1, 1_000), st.floats(allow_nan=True)), max_size=50))
@@ -149,9 +149,9 @@ def test_large_arguments_leave_room_for_one_byte_budget():
     learned = Expectations()
     learned.add("work", 1_000, 0.01)
     learned.weigh(1_000, 100_000)
-    assert learned.room(children=1, slots=10) == HELD_MAX
+    assert learned.room(processes=1, slots=10) == HELD_MAX
     learned.weigh(8, 8 << 20)
-    assert 8 <= learned.room(children=1, slots=10) <= 9
+    assert 8 <= learned.room(processes=1, slots=10) <= 9
 
 
 @pytest.mark.parametrize(("ahead_s", "shared_s"), [(0.02, 0.25), (0.5, 0.5), (0.0, 0.0)])
