@@ -54,7 +54,8 @@ def _preload() -> None:
     import_module("subprocess")  # steps follow the programs that they start
     if "asyncio" in sys.modules:
         import_module("concurrent.futures.thread")
-        for name in ("durable.async_scheduler", "interpreter.async_statements", "store_threads"):
+        for name in ("durable.async_children", "durable.async_scheduler", "interpreter.async_statements",
+                     "store_threads"):
             import_module(f"callboard.backends.{name}")
     open_for_forks()
 

@@ -14,12 +14,14 @@ from callboard.core.durable.wakeups import (
     after_call,
     called,
     calls_for_parents,
+    completed_children,
+    is_gathered,
     only_with,
     stays,
     wake_up,
 )
 from callboard.core.kv.kinds import AWAITS, WAKES
-from callboard.core.kv.values import Change, Drop, InList
+from callboard.core.kv.values import Change, Drop, Expect, InList
 from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.limits.stored_admission import holds_of
 from callboard.core.records import JobState
@@ -42,6 +44,8 @@ def wake(store: FlowStore, writer: RoundWriter, found: FlowChanges) -> None:
     due = {entry: call_in(entry) for entry in found.calls if entry.position <= found.now_ms}
     parents = calls_for_parents(found.feed) + _calls_after_purge(store, writer.epoch, found)
     meant = waiters(store, [*filter(None, due.values()), *parents])
+    completed = completed_children(found.feed)
+    _drop_gathered(writer, meant, [call for call in parents if call.mailbox_id in completed])
     calls: list[tuple[KvEntry | None, WakeRequest]] = [(entry, call) for entry, call in due.items() if call is not None]
     calls += [(None, call) for call in parents if meant[call]]
     if unreadable := [Drop(WAKES, entry.id) for entry, call in due.items() if call is None]:
@@ -64,9 +68,20 @@ def wake(store: FlowStore, writer: RoundWriter, found: FlowChanges) -> None:
     writer.add(RoundWrite(tuple(changes), readies_others=bool(delayed)))
 
 
+def _drop_gathered(writer: RoundWriter, meant: dict[WakeRequest, list[KvEntry]],
+                   completions: Sequence[WakeRequest]) -> None:
+    """Delete the waits that these completions end without waking their jobs, and remove them from `meant`."""
+    over = [one for call in completions for one in meant[call] if is_gathered(one)]
+    if over:
+        meant.update({call: [one for one in meant[call] if not is_gathered(one)] for call in completions})
+        writer.add(RoundWrite(tuple(Change([Drop(AWAITS, one.id)], [Expect(AWAITS, one.id, one.version)])
+                                    for one in over)))
+
+
 def with_parents(store: FlowStore, write: RoundWrite, ends: Mapping[WakeRequest, Change], now_ms: int) -> RoundWrite:
     """Add to a write the wake-ups of the parents whose children it ends. The change feed covers any that it misses."""
-    if not (meant := {call: some for call, some in waiters(store, list(ends)).items() if some}):
+    if not (meant := {call: woken for call, some in waiters(store, list(ends)).items()
+                      if (woken := [one for one in some if not is_gathered(one)])}):
         return write
     seen, moved = _seen(store, meant, now_ms), write.moved
     wakeups = {waiter_of(one): only_with(change, ends[call]) for call, some in meant.items() for one in some

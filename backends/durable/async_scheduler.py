@@ -40,6 +40,7 @@ from callboard.core.kv.values import NUMBER_MAX
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
+    from callboard.backends.durable.async_children import AsyncChildren
     from callboard.backends.durable.job_waits import JobWaits
     from callboard.backends.durable.run_state import RunState
     from callboard.backends.durable.waits import Rank, Wait
@@ -93,6 +94,7 @@ class Scheduler:
         self._count = itertools.count()
         self._ordinals = Counter[str]()
         self._changed = asyncio.Event()
+        self._children: AsyncChildren | None = None  # until the job calls one
         self._driver: Task | None = None
         self._busy_since: dict[Task, float] = {}
         self._unwound: Sequence[Task] = ()
@@ -114,6 +116,10 @@ class Scheduler:
         if isinstance(wait, StepCall):
             self._steps[task] = wait
             wait.cancels = task.cancelling()
+        elif wait.primitive == "run" and self._children is None:
+            from callboard.backends.durable.async_children import AsyncChildren  # noqa: PLC0415 - few jobs have any
+
+            self._children = AsyncChildren(self._state, self._waits, self._changed)
         try:
             yield
         except asyncio.CancelledError:
@@ -124,7 +130,7 @@ class Scheduler:
             self._state.concurrent |= task is not self._main
             del self._names[task]
             self._steps.pop(task, None)
-            self._changed.set()
+            self._notify()
             if self._driver is None or self._driver.done():
                 self._timeouts.listeners.pop(self._loop, None)
 
@@ -168,8 +174,13 @@ class Scheduler:
         finally:
             self._turns.discard(turn)
 
-    def _wake(self) -> None:
+    def _notify(self) -> None:
         self._changed.set()
+        if self._children is not None:
+            self._children.interrupt()
+
+    def _wake(self) -> None:
+        self._notify()
         if self._driver is None or self._driver.done():
             self._timeouts.listeners[self._loop] = self._wake
             self._driver = self._loop.create_task(self._drive(), name="callboard-steps")
@@ -200,6 +211,8 @@ class Scheduler:
                 self._state.warn("step_abandoned", step.name,
                                  f"the job returned before its step {step.name!r} had ended, so that step is "
                                  "cancelled: await its task, or cancel it yourself")
+        if self._children is not None:
+            await self._children.write_results()
         if children := [turn.wait for turn in self._turns if turn.wait.primitive == "run" and not turn.is_over]:
             await self._state.with_retries_async(self._history.read)
             self._state.load()
@@ -211,7 +224,7 @@ class Scheduler:
     async def close(self, *, finish_steps: bool) -> None:
         """End the run's part in this loop, at once or after the steps that the job has called."""
         self._closing = True
-        self._changed.set()
+        self._notify()
         if self._main is not None and self._main in self._unwound:
             with suppress(asyncio.CancelledError):  # a cancel of `unwind` that is still to come
                 await asyncio.sleep(0)
@@ -326,7 +339,8 @@ class Scheduler:
         """Sort the new turns. Return True if that had to wait for the store."""
         turns, self._new = [turn for turn in self._new if not turn.is_over], []
         if waits := [turn.wait for turn in turns if not isinstance(turn.wait, StepCall) or turn.wait.may_block]:
-            await self._state.with_retries_async(partial(self._waits.prepare, waits))
+            if self._children is None or not await self._children.push(waits):
+                await self._state.with_retries_async(partial(self._waits.prepare, waits))
             if not self._waiting:
                 self._polled_s = self._loop.time()
         self._sort(turns)
@@ -378,12 +392,8 @@ class Scheduler:
 
     async def _deliver(self, outcome: _Turn | Timeout, *, is_live: bool) -> None:
         if isinstance(outcome, _Turn):
-            wait = outcome.wait
             try:
-                if not isinstance(wait, StepCall):
-                    await self._state.with_retries_async(partial(self._waits.take, wait))
-                else:
-                    await self._take_step(wait, is_live=outcome.is_live)
+                await self._take(outcome)
             except (StaleToken, StoreUnavailable):
                 raise
             except Exception as error:  # noqa: BLE001 - it is raised in the task that waits
@@ -397,6 +407,16 @@ class Scheduler:
             outcome.future.set_result(None)
         else:
             outcome.fire()
+
+    async def _take(self, turn: _Turn) -> None:
+        if isinstance(turn.wait, StepCall):
+            await self._take_step(turn.wait, is_live=turn.is_live)
+        elif turn.wait.primitive == "run" and self._children is not None:
+            # In the job's own loop, no `finish` would write the result of a race's winner.
+            following = self._ready[0][-1] if self._ready and self._main is not None else None
+            await self._children.take(turn.wait, following.wait if isinstance(following, _Turn) else None)
+        else:
+            await self._state.with_retries_async(partial(self._waits.take, turn.wait))
 
     async def _take_step(self, step: StepCall, *, is_live: bool) -> None:
         if self._history.is_unwritten(step.name):
@@ -499,14 +519,16 @@ class Scheduler:
         sleeping = self._state.sleeping  # by a plain wait, in a thread
         if sleeping is None:
             waits = [turn.wait for turn in self._waiting if not turn.is_over]
-            if not waits or self._is_busy(to_sleep=True):
-                return False
+            if (is_waiting := await self._wait_for_children(waits)) or not waits or self._is_busy(to_sleep=True):
+                return is_waiting
             if waits[0].primitive == "take" and self._is_alone():
                 await self._state.with_retries_async(waits[0].wait_in_slot)
                 self._sort_waiting()
                 if self._ready or self._changed.is_set():
                     return True
             deadlines = await self._store_deadlines()
+            if self._children is not None:
+                self._children.mark_gathered(waits)
             await self._state.with_retries_async(partial(self._waits.announce, waits, deadlines))
             self._sort_waiting()
             if self._ready or self._starts or self._changed.is_set() or self._is_busy(to_sleep=True):
@@ -514,6 +536,14 @@ class Scheduler:
             sleeping = self._waits.fall_asleep([*(one for wait in waits for one in wait.awaited()), *deadlines])
         self._unwind(sleeping.leave)
         return True
+
+    async def _wait_for_children(self, waits: Sequence[Wait]) -> bool:
+        """Wait in the slot, unless a timeout's deadline has to be stored. Return True if there is more to decide."""
+        if self._children is None or not waits or self._timeouts.all:
+            return False
+        if has_waited := await self._children.wait_in_slot(waits, is_alone=self._is_alone()):
+            self._sort_waiting()
+        return has_waited or self._changed.is_set()
 
     def _unwind(self, error: Callable[[], BaseException]) -> None:
         own = {*job_tasks(), *self._names}

@@ -23,9 +23,9 @@ from callboard.core.durable.sagas import COMPENSATIONS_MAX, put_undo
 from callboard.core.durable.slot_wait import SlotWait
 from callboard.core.durable.step_arguments import checksums, child_arguments
 from callboard.core.durable.steps import WaitKind
-from callboard.core.errors import InvalidArgument, JobFailed, ResultLost
+from callboard.core.errors import InvalidArgument, JobFailed, ResultLost, StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.error_groups import parts_of
-from callboard.core.execution.result import decode_result, encode_returned
+from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_returned, reference_in
 from callboard.core.execution.result_types import child_result
 from callboard.core.execution.run_entries import put_saga
 from callboard.core.kv.values import Move, Put
@@ -34,7 +34,7 @@ from callboard.core.records import JobState
 from callboard.core.workflows.plan import At, Root
 from callboard.core.workflows.progress import plan_of
 from callboard.core.workflows.rerun import fit_for_rerun, mark_cancelled
-from callboard.core.workflows.workflow_results import early_result
+from callboard.core.workflows.workflow_results import early_results
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -51,13 +51,20 @@ def _turn_kept(state: RunState) -> list[Put]:
 
 
 @lru_cache(maxsize=1024)
-def _slot_wait(_name: str) -> SlotWait:
+def slot_wait_of(_name: str) -> SlotWait:
+    """Return this process's record of the waits for children of one name."""
     return SlotWait()
 
 
 class Child(Checkpoint):
-    """A call of `job.run`."""
+    """A call of `job.run`.
 
+    Attributes:
+        pushed_name: The name of its first job, if this call has pushed it.
+        is_gathered: See `Awaited`.
+    """
+
+    is_gathered = _is_restarted = False
     primitive = "run"
     begins_unread = True
 
@@ -67,7 +74,7 @@ class Child(Checkpoint):
         self._what = what
         call.checksums = checksums(providers.child_workflows().arguments(what))
         self._options = dict(options)
-        self._pushed_name = ""  # of a single job that this call has pushed
+        self.pushed_name = ""
         self._policy = self._options.pop("parent_close_policy", None) or "abandon"
         if self._policy not in ("abandon", "cancel"):
             raise InvalidArgument(f"parent_close_policy is 'abandon' or 'cancel', not {self._policy!r}")
@@ -77,26 +84,47 @@ class Child(Checkpoint):
         super().restore()
         self.is_new = not self.has_outcome and self.history.pushed.get(self.name) is None
 
+    def stage(self, now_ms: int) -> Sequence[NewJob]:
+        """See `Wait`."""
+        self._choose_id(now_ms)
+        try:
+            last_step, jobs = providers.child_workflows().prepare(self.begun.child, self._what, self.state.context,
+                                                                  self._options)
+        except (StoreUnavailable, TimeLimitExceeded):
+            raise
+        except Exception:  # noqa: BLE001 - `begin` raises it again, once the children before this one are pushed
+            return ()
+        if jobs:
+            self._add_link(last_step)
+            self.pushed_name = jobs[1].name
+        return jobs
+
     def begin(self, now_ms: int) -> None:
         """Push the child."""
-        if not self.begun.child:
-            self.begun = Begun(max(now_ms, self.history.now_ms()), None,
-                               providers.child_workflows().new_id(self.state.context))
-        self._pushed_name = providers.child_workflows().push(self.begun.child, self._what, self.state.context,
-                                                             self._options, self._link)
+        self._choose_id(now_ms)
+        self.pushed_name = providers.child_workflows().push(self.begun.child, self._what, self.state.context,
+                                                            self._options, self._link)
         self.history.pushed.put(self.name, self.begun)
         self.is_new = False
 
+    def _choose_id(self, now_ms: int) -> None:
+        if not self.begun.child:
+            self.begun = Begun(max(now_ms, self.history.now_ms()), None,
+                               providers.child_workflows().new_id(self.state.context))
+
     def _link(self, last_step: str, jobs: Sequence[NewJob]) -> bool:
         """Store the child's id, so that no run pushes a second one. Return True if that write has pushed `jobs`."""
+        self._add_link(last_step)
+        if jobs and self.history.write_with_jobs({self.history.pushed.key(self.name): self.begun.pack()}, jobs):
+            return True
+        self.history.write()
+        return False
+
+    def _add_link(self, last_step: str) -> None:
         own, *inherited = self.history.mailbox_ids
         link = Link(self.begun.child, self.job_id, self.name, [*inherited, own], last_step)
         self.history.waits("run").put(self.name, self.begun, put_link(link))
         self._start()
-        if jobs and self.history.write_with_jobs(self.history.pushed.key(self.name), self.begun.pack(), jobs):
-            return True
-        self.history.write()
-        return False
 
     def _start(self, *moves: Move) -> None:
         bound = self._dependent(Role.BOUND) if self._policy == "cancel" else []
@@ -104,7 +132,9 @@ class Child(Checkpoint):
 
     def _dependent(self, role: Role) -> list[Put]:
         """Return the writes that make the job's end wait for this child."""
-        number = len(self.history.waits("run").names())
+        names = self.history.waits("run").names()
+        # When a push is repeated, the children that began after this one may be there already.
+        number = names.index(self.name) + 1 if role is Role.BOUND and not self._is_restarted else len(names)
         return [put_dependent(Dependent(self.begun.child, self.job_id, role, number, self.state.strict)),
                 *_turn_kept(self.state)]
 
@@ -140,6 +170,7 @@ class Child(Checkpoint):
         state = self._state_when_gone() if (record := seen.ended[child]) is None else record.state
         if (state is JobState.COMPLETED and not is_undone) or not self._is_retried():
             return
+        self._is_restarted = True
         if state is JobState.FAILED and not is_undone and not self._has_only_cancelled_jobs():
             self.history.discarded.drop(self.name)
             self._warn_of_lost_jobs()
@@ -185,22 +216,26 @@ class Child(Checkpoint):
         if self.has_outcome:
             return self.done_rank()
         if self.begun.child not in seen.ended:
-            return None
+            return (self.history.now_ms(), 0) if self.begun.child in seen.results else None
         record = seen.ended[self.begun.child]
         if record is None:
             return self.begun.since_ms, 0
         return record.finished_ms or 0, record.state is JobState.CANCELLED
 
+    @property
+    def has_early_result(self) -> bool:
+        """True if its result may be taken ahead of the leader. The parent's end must not cancel such a workflow."""
+        return self._policy != "cancel" and providers.child_workflows().is_single(self._what)
+
     def wait_in_slot(self) -> None:
         """Poll a single job that was just pushed, and take its result without waiting for the leader."""
-        name, self._pushed_name, stop = self._pushed_name, "", node_signal()
-        # The parent's end must not cancel a workflow whose result it has. An at_most_once job fails, as for any child.
-        if not name or self._policy == "cancel" or self.state.context.at_most_once:
+        name, self.pushed_name, stop = self.pushed_name, "", node_signal()
+        if not name or not self.has_early_result or self.state.context.at_most_once:  # that fails, as for any child
             return
-        if stop is None or not (wait := _slot_wait(name)).is_due():
+        if stop is None or not (wait := slot_wait_of(name)).is_due():
             return
         job, waited_s = self._poll(wait, stop)
-        result = None if job is None else early_result(store_of_jobs(), job)
+        result = None if job is None else early_results(store_of_jobs(), [job]).get(job.id)
         if result is None:
             wait.failed()
         else:
@@ -222,10 +257,12 @@ class Child(Checkpoint):
 
     def awaited(self) -> list[Awaited]:
         """See `Wait`."""
-        return [Awaited(WaitKind.JOB, self.name, self.begun.since_ms, None, self.begun.child)]
+        return [Awaited(WaitKind.JOB, self.name, self.begun.since_ms, None, self.begun.child, self.is_gathered)]
 
     def returned(self, seen: PolledOutcomes) -> Any:
         """Return the child's result as plain data. Raises JobFailed and ResultLost."""
+        if self.begun.child in seen.results:
+            return seen.results.pop(self.begun.child) or None
         return providers.child_workflows().result(self.name, self.begun.child, seen.ended[self.begun.child])
 
     def take(self, seen: PolledOutcomes) -> None:
@@ -237,6 +274,15 @@ class Child(Checkpoint):
                 self.error = error
                 self._await_undo()
         super().take(seen)
+
+    def take_unwritten(self, seen: PolledOutcomes) -> bool:
+        """Do as `take` without a store call, and leave the write to the caller. Return False if it needs `take`."""
+        if self.has_failed:
+            return False
+        if not self.history.knows(self.name) and self.begun.child in seen.results:
+            self.history.add(self.name, encode_returned(self.returned(seen), None), timed=True)
+        self.data = self.history.find(self.name) or b""
+        return 0 < len(self.data) <= RESULT_MAX_BYTES and reference_in(self.data) is None
 
     def _await_undo(self) -> None:
         """Make the job's end wait for a failed child that is still being undone."""

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.durable.child_batches import ChildBatch
 from callboard.backends.durable.child_waits import Child
 from callboard.backends.durable.event_waits import Receive
 from callboard.backends.durable.waits import Checkpoint, timeout_at_ms
@@ -74,9 +75,11 @@ class First(Checkpoint):
         """Decide the deadline, and push the children."""
         if self.history.waits(self.primitive).get(self.name) is None:
             super().begin(now_ms)
+        batch = ChildBatch(self.history, lambda child: child.begin(now_ms))
         for child in self._children:
             if child.is_new:
-                child.begin(now_ms)
+                batch.add(child, child.stage(now_ms))
+        batch.flush()
 
     def event_ids(self) -> Sequence[str]:
         """See `Wait`."""

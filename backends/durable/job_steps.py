@@ -218,7 +218,7 @@ class JobSteps(RunState):
         async def awaited() -> Any:
             self._unawaited.started(awaited)
             with self._calling(name) as call:
-                call.context = copy_context()
+                call.context, call.coroutine_code = copy_context(), awaited.__code__
                 wait = self._new_wait(verb, call, args)
                 if call.outer is not None:
                     return await to_thread(self._block, wait)

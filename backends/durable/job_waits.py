@@ -7,6 +7,7 @@ from contextvars import ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.durable.child_batches import ChildBatch
 from callboard.backends.durable.open_questions import OpenQuestions
 from callboard.backends.durable.run_state import Sleeping
 from callboard.backends.durable.step_history import store_of_jobs
@@ -14,7 +15,7 @@ from callboard.backends.durable.waits import Checkpoint, PolledOutcomes, stale
 from callboard.backends.system import boot_ns
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import decode
-from callboard.core.durable import events
+from callboard.core.durable import events, gathers
 from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import StaleToken, StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.run_entries import put_forgiven
@@ -23,11 +24,13 @@ from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+    from contextlib import ExitStack
 
     from callboard.backends.durable.run_state import DurableCall, RunState
     from callboard.backends.durable.waits import Rank, Wait
     from callboard.core.durable.events import Awaited
     from callboard.core.durable.steps import Primitive
+    from callboard.core.records import NewJob
 
 _SLEEPING: Final[tuple[Primitive, ...]] = ("sleep", "event", "run")
 _WHY: Final = {WaitKind.TIME: "it sleeps", WaitKind.EVENT: "it waits for the event",
@@ -131,21 +134,46 @@ class JobWaits:
             if new := [wait for wait in waits if wait.is_new]:
                 self._begin(new)
 
+    def stage(self, children: Sequence[Wait], locks: ExitStack) -> ChildBatch | None:
+        """Begin new children up to their write, and lock until it is made. `prepare` does whatever is left."""
+        if self._state.context.attempt > 1 or not self._lock.acquire(blocking=False):
+            return None
+        locks.callback(self._lock.release)
+        if any(self._history.waits("run").has(child.name) for child in children):  # by the end of the run
+            return None
+        self._state.commit([child.name for child in children])
+        batch = ChildBatch(self._history, self._begin_alone)
+        for child in children:
+            if batch.is_full or not (jobs := self._stage(child)):
+                break
+            batch.add(child, jobs)
+        return batch
+
+    def _stage(self, wait: Wait) -> Sequence[NewJob]:
+        self._state.store_arguments(wait.call)
+        if self._state.context.attempt == 1 and wait.primitive == "run":  # so that its write has this too
+            self.reset_attempts(wait.name)
+        return wait.call.in_context(wait.stage, self.seen.now_ms)
+
+    def _begin_alone(self, wait: Wait) -> None:
+        try:
+            wait.call.in_context(wait.begin, self.seen.now_ms)
+        except (StoreUnavailable, StaleToken, TimeLimitExceeded):
+            raise
+        except Exception as error:  # noqa: BLE001 - it is the outcome of this wait, not of those beside it
+            wait.error = error
+        else:
+            self.reset_attempts(wait.name)
+        wait.is_new = False
+
     def _begin(self, waits: Sequence[Wait]) -> None:
         self._state.commit([wait.name for wait in waits])
+        batch = ChildBatch(self._history, self._begin_alone)
         for wait in waits:
-            try:
-                self._state.store_arguments(wait.call)
-                if self._state.context.attempt == 1 and wait.primitive == "run":  # so that its write has this too
-                    self.reset_attempts(wait.name)
-                wait.call.in_context(wait.begin, self.seen.now_ms)
-            except (StoreUnavailable, StaleToken, TimeLimitExceeded):
-                raise
-            except Exception as error:  # noqa: BLE001 - it is the outcome of this wait, not of those beside it
-                wait.error = error
-            else:
-                self.reset_attempts(wait.name)
-            wait.is_new = False
+            batch.add(wait, self._stage(wait))
+        batch.flush()
+        if begun := [wait for wait in waits if wait.error is None]:
+            self.reset_attempts(begun[-1].name)
         if not all(wait.ends_at_once for wait in waits):
             self._history.write()
 
@@ -170,13 +198,14 @@ class JobWaits:
             if not wait.has_failed:
                 wait.call.in_context(wait.take, self.seen)
             self.questions.close(wait)
-            if self._state.sleeping is None:
-                self._clear_awaited()
+            if self._state.sleeping is None and self.has_awaited:
+                self._replace([])
 
     def announce(self, waits: Sequence[Wait], more: Sequence[Awaited] = ()) -> None:
         """Store what the job waits for, then check again, since anything that arrived earlier woke nobody."""
         awaited = [*(one for wait in waits for one in wait.awaited()), *more]
         timers = sorted((one for one in awaited if one.what is WaitKind.TIME), key=lambda one: one.until_ms or 0)
+        awaited.sort(key=lambda one: one.is_gathered)  # the first entry has to stay until the job is woken
         awaited = [*(one for one in awaited if one.what is not WaitKind.TIME), *timers[:1]]
         if len({(one.what, one.name) for one in awaited}) > events.AWAITED_MAX:
             self._state.refuse(f"the job waits for more than {events.AWAITED_MAX:,} things at once: run its children "
@@ -196,16 +225,18 @@ class JobWaits:
         """Have the run end as a sleep, until the nearest deadline."""
         after_s = min(DELAY_MAX_S if one.until_ms is None else max(0, one.until_ms - self.seen.now_ms) / 1000
                       for one in awaited)
+        if any(one.is_gathered for one in awaited):
+            after_s = min(after_s, gathers.SLEEP_MAX_S)
         sleeping = self._state.sleeping or Sleeping(f"{_WHY[awaited[0].what]} {awaited[0].name!r}", after_s, boot_ns())
         self._state.sleeping = sleeping = sleeping._replace(after_s=min(after_s, sleeping.after_s))
         return sleeping
 
-    def _clear_awaited(self) -> None:
-        """Delete the entries of an earlier sleep, which would wake the job needlessly."""
-        if self._stored_count is None and not (self._history.awaits_version or self._history.awaited.has()):
-            self._stored_count = 0
-        if self._stored_count != 0:
-            self._replace([])
+    @property
+    def has_awaited(self) -> bool:
+        """True if the store may have entries of an earlier sleep, which would wake the job needlessly."""
+        if self._stored_count is None:
+            return bool(self._history.awaits_version or self._history.awaited.has())
+        return self._stored_count != 0
 
     def _store_awaited(self, awaited: Sequence[Awaited]) -> None:
         if not self._replace(awaited):

@@ -85,6 +85,7 @@ class DurableCall:
         inner: The names used within it; None unless its function is running.
         code: The code object of a step's function.
         task: The asyncio task that awaits it.
+        coroutine_code: The code object of the coroutine that an async wait is.
         find_siblings: `siblings_of` for that task, unless it is the job's own.
         error: The exception that it raised into the job.
         replayed: True if that error was rebuilt from the store.
@@ -106,6 +107,7 @@ class DurableCall:
     inner: list[str] | None = None
     code: object = None
     task: Any = None
+    coroutine_code: object = None
     find_siblings: Callable[[Iterable[Collection[object]]], Collection[object]] | None = None
     error: Exception | None = field(default=None, repr=False)
     replayed: bool = False

@@ -41,7 +41,7 @@ from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList
 from callboard.core.storage.ids import CHILD, flow_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Sequence
+    from collections.abc import Callable, Generator, Mapping, Sequence
 
     from callboard.core.kv.values import Ask, KvEntry, WriteResult
     from callboard.core.ports import JobStore
@@ -105,6 +105,7 @@ class PageWrite(NamedTuple):
     Attributes:
         changes: The write itself, and a test that no client waits for a step.
         pages: The last page and those behind it, as they will be.
+        pushed: The entries that record the push of children, and so exist only if this write succeeds.
     """
 
     changes: tuple[Change, Change]
@@ -112,6 +113,8 @@ class PageWrite(NamedTuple):
     pages: list[dict[str, bytes]]
     begins_saga: bool
     has_pieces: bool
+    also: Sequence[Put | Drop | Move] = ()
+    pushed: Mapping[str, bytes] | None = None
 
 
 class StepHistory(History):
@@ -330,22 +333,29 @@ class StepHistory(History):
                     raise StaleToken(f"job {self._job_id} has been reassigned: {steps[-1]} is not stored")
             self._keep(new, also)
 
-    def write_with_jobs(self, name: str, data: bytes, jobs: Sequence[NewJob]) -> bool:
-        """Push jobs, and store all new entries and this one, in one change. Return False if nothing was written."""
+    def write_with_jobs(self, entries: Mapping[str, bytes], jobs: Sequence[NewJob]) -> bool:
+        """Push jobs, and store all new entries and these, in one change. Return False if nothing was written."""
         if self.stream is not None:
             self.stream.flush()
         with self._write_lock:
-            with self._lock:
-                new, also = dict(self._new), list(self._with)
-            if any(isinstance(one, Move) for one in also) or any(map(_is_large, new, new.values())):
-                return False
-            write = self._page_write(new | {name: data}, also)
-            change, unwatched = write.changes
-            if self._take_written(write, self._commit([change._replace(jobs=jobs), unwatched])) is None:
-                return False
-            self._keep(new, also)
-            self._keep({name: data}, ())
-            return True
+            write = self._push_write(entries, jobs)
+            return write is not None and self.end_write(write, self._commit(write.changes))
+
+    def begin_push(self, locks: ExitStack, entries: Mapping[str, bytes], jobs: Sequence[NewJob]) -> PageWrite | None:
+        """Do as `begin_write` for `write_with_jobs`."""
+        if self.stream is not None or self.add_more is not None or not self._write_lock.acquire(blocking=False):
+            return None
+        locks.callback(self._write_lock.release)
+        return self._push_write(entries, jobs)
+
+    def _push_write(self, entries: Mapping[str, bytes], jobs: Sequence[NewJob]) -> PageWrite | None:
+        with self._lock:
+            new, also = dict(self._new), list(self._with)
+        if any(isinstance(one, Move) for one in also) or any(map(_is_large, new, new.values())):
+            return None
+        write = self._page_write({**new, **entries}, also)
+        change, unwatched = write.changes
+        return write._replace(changes=(change._replace(jobs=jobs), unwatched), new=new, also=also, pushed=entries)
 
     def begin_write(self, locks: ExitStack) -> PageWrite | None:
         """Prepare a write that may share a store call, and lock until `end_write`. Return None if it needs `write`."""
@@ -361,14 +371,18 @@ class StepHistory(History):
         pieces = self.stream.begin_flush(locks)
         return None if pieces is None else self._page_write(new, (), pieces if pieces.writes else None)
 
-    def end_write(self, write: PageWrite, written: WriteResult) -> None:
-        """Record the result of `begin_write`. After a refusal the entries stay new, and `write` finds out why."""
-        if self._take_written(write, written) is not None:
-            if write.has_pieces and self.stream is not None:
-                self.stream.written(written.version)
-            self._keep(write.new, ())
+    def end_write(self, write: PageWrite, written: WriteResult) -> bool:
+        """Record a write's result. After a refusal, return False: the entries stay new, and `write` finds out why."""
+        if self._take_written(write, written) is None:
+            return False
+        if write.has_pieces and self.stream is not None:
+            self.stream.written(written.version)
+        self._keep(write.new, write.also)
+        if write.pushed is not None:
+            self._keep(write.pushed, ())
+        return True
 
-    def _keep(self, new: dict[str, bytes], also: Sequence[object]) -> None:
+    def _keep(self, new: Mapping[str, bytes], also: Sequence[object]) -> None:
         with self._lock:
             self._kept.update(new)
             self._new = {name: data for name, data in self._new.items() if new.get(name) is not data}
@@ -456,11 +470,15 @@ def read_store_time(_histories: Sequence[StepHistory]) -> None:
 
 def write_together(histories: Sequence[StepHistory]) -> None:
     """Store the new entries of several jobs in one transaction, as far as `begin_write` allows. Raises store errors."""
-    store = store_of_jobs()
     with ExitStack() as locks:
-        writes = {history: write for history in histories if (write := history.begin_write(locks)) is not None}
-        if changes := [write.changes for write in writes.values()]:
-            written = store.apply_changes([change for pair in changes for change in pair], durable=True)
-            _last_call[:] = [(store, written.now_ms, boot_ns())]
-            for (history, write), part in zip(writes.items(), split_written(written, changes), strict=True):
-                history.end_write(write, part)
+        commit_together({history: write for history in histories if (write := history.begin_write(locks)) is not None})
+
+
+def commit_together(writes: Mapping[StepHistory, PageWrite]) -> None:
+    """Make the writes that several jobs have begun in one transaction. Raises store errors."""
+    if changes := [write.changes for write in writes.values()]:
+        store = store_of_jobs()
+        written = store.apply_changes([change for pair in changes for change in pair], durable=True)
+        _last_call[:] = [(store, written.now_ms, boot_ns())]
+        for (history, write), part in zip(writes.items(), split_written(written, changes), strict=True):
+            history.end_write(write, part)

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     from callboard.backends.durable.run_state import DurableCall
     from callboard.core.durable.steps import Primitive
     from callboard.core.kv.values import KvEntry
-    from callboard.core.records import JobRecord
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord, NewJob
 
 Rank = tuple[int, int]
 """The time of an outcome by the store's clock, and a number that breaks ties."""
@@ -38,12 +39,14 @@ class PolledOutcomes:
     Attributes:
         events: The events, by the ids of their entries.
         ended: The child jobs that have ended; None for one that is gone.
+        results: The results of completed children that are read already, until the job takes them.
         received: The names of the events that waits have returned in this run.
     """
 
     now_ms: int = 0
     events: dict[str, KvEntry] = field(default_factory=dict[str, "KvEntry"])
     ended: dict[str, JobRecord | None] = field(default_factory=dict[str, "JobRecord | None"])
+    results: dict[str, bytes] = field(default_factory=dict[str, bytes])
     received: set[str] = field(default_factory=set[str])
 
     def read(self, event_ids: Sequence[str], children: Sequence[str] = ()) -> None:
@@ -52,13 +55,21 @@ class PolledOutcomes:
         found = store.read_entries([ByIds(EVENT, event_ids)] if event_ids else [])
         states = states_of(store, children)
         for part in in_parts([child for child in children if states.get(child) not in LIVE]):
-            records = {record.id: record for record in store.records(part)}
-            self.ended.update((child, record) for child in part
-                              if (record := records.get(child)) is None or record.state not in LIVE)
+            self._read_ends(store, part)
         for event_id in event_ids:
             self.events.pop(event_id, None)
         self.events.update((entry.id, entry) for entries in found.entries for entry in entries)
         self.now_ms = found.now_ms
+
+    def _read_ends(self, store: JobStore, children: Sequence[str]) -> None:
+        from callboard.core.workflows.workflow_results import small_results  # noqa: PLC0415 - few jobs have children
+
+        records = {record.id: record for record in store.records(children)}
+        for child in children:
+            self.results.pop(child, None)
+        self.results.update(small_results(store, records.values()))
+        self.ended.update((child, record) for child in children
+                          if (record := records.get(child)) is None or record.state not in LIVE)
 
 
 class Wait:
@@ -103,6 +114,11 @@ class Wait:
         if self._timeout is not None and self.begun.until_ms is None and not self.history.knows(self.name):
             self.history.waits(self.primitive).drop(self.name)
             self.is_new = True
+
+    def stage(self, now_ms: int) -> Sequence[NewJob]:
+        """Begin a child up to its write, and return the jobs to push. Without any, `begin` has to do all."""
+        del now_ms
+        return ()
 
     def begin(self, now_ms: int) -> None:
         """Decide its deadline, for all later runs."""

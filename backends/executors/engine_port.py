@@ -90,6 +90,11 @@ class Execution:
         return ""
 
     @property
+    def spare_slots(self) -> int:
+        """The slots of its process that waiting parents may keep; none if this run holds keys or a tenant's share."""
+        return 0
+
+    @property
     def leftovers(self) -> Leftovers:
         """What the run has started. All threads get the same object."""
         found: Leftovers = self.known_leftovers or vars(self).setdefault("known_leftovers", Leftovers(self.executor))

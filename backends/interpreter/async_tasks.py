@@ -25,6 +25,8 @@ _TICKS_MAX: Final = 100
 """The maximum loop iterations in which the job's tasks can react to one outcome."""
 _UNINDEXED_MAX: Final = 16
 _CONTEXT: Final = attrgetter("_context")
+_GATHERERS: Final = (("asyncio.tasks", "gather.<locals>._done_callback"),
+                     ("asyncio.taskgroups", "TaskGroup._on_task_done"))
 _SIGNALS: Final = ("asyncio.locks", "asyncio.queues")
 _SOCKET_CALLS: Final = ("receive", "send")
 """AnyIO's sockets wait on an asyncio.Event."""
@@ -129,6 +131,15 @@ def siblings_of(task: Task, known: Iterable[Collection[object]]) -> Collection[o
 
     return next((siblings for siblings in known if task in siblings), None) or {task, *(
         one for one in job_tasks() if function_of(one) is function_of(task) and task not in reach([one], {}).tasks)}
+
+
+def gatherer_of(task: Any, code: object) -> object:
+    """Return a key of the `gather` or task group that alone awaits a task which runs just this code; else None."""
+    callbacks = [callback for callback, _ in getattr(task, "_callbacks", None) or ()]
+    if len(callbacks) != 1 or getattr(task.get_coro(), "cr_code", None) is not code:
+        return None
+    name = getattr(callbacks[0], "__module__", ""), getattr(callbacks[0], "__qualname__", "")
+    return callbacks[0] if name in _GATHERERS else None
 
 
 def is_awaited_by_cleanup() -> bool:

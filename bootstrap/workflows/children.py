@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeGuard
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.core.body import read_body, with_tags
 from callboard.core.definitions.definition import BoundJob
+from callboard.core.definitions.hooks import hooks
 from callboard.core.definitions.options import TAGS_MAX
 from callboard.core.durable.children import ONLY_STEP, check_keys_of_ancestors, parent_of
 from callboard.core.durable.sagas import undo_workflow_id
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord, NewJob
 
 _LOG: Final = logging.getLogger(__name__)
+_SMALL_MAX: Final = 20
 
 
 def new_id(parent: JobContext) -> str:
@@ -62,6 +64,11 @@ def arguments(what: object) -> Mapping[str, object]:
             for name, value in job.arguments.items():
                 found.setdefault(f"{step.name}/{name}", []).append(value)
     return found
+
+
+def is_single(what: object) -> bool:
+    """See `ChildWorkflows`."""
+    return not _is_workflow(what)
 
 
 def _is_workflow(what: object) -> TypeGuard[JobsTogether]:
@@ -98,6 +105,40 @@ def _with_tags_of(parent: JobContext, jobs: Sequence[NewJob]) -> list[NewJob]:
     return found or list(jobs)
 
 
+def _checked(parent: JobContext, jobs: Sequence[NewJob]) -> list[NewJob]:
+    """Return a child's root and other jobs, with their parent's tags. Raises PermanentError if they can never run."""
+    if limited := [job for job in jobs if job.key_spec is not None]:
+        if (key := parent.serial) is not None and any(serial_key(job.key_spec) == key for job in limited):
+            raise PermanentError(f"a job can't wait for a child with its own serial key {key!r}, which would "
+                                 "never get the turn: call its code directly, or push it without waiting")
+        check_keys_of_ancestors(store_of_jobs(), parent.job_id, limited)
+    return [jobs[0], *_with_tags_of(parent, jobs[1:])]
+
+
+def _is_small(jobs: Sequence[NewJob]) -> bool:
+    """Return True if a write of the parent's history may push this root and its jobs."""
+    members = jobs[1:]
+    return (0 < len(members) <= _SMALL_MAX and not any(job.delay_s for job in members)
+            and sum(len(job.body) for job in members) <= SHARES_MAX_BYTES)
+
+
+def _last_step(jobs: Sequence[NewJob]) -> str:
+    last = first_plan(jobs[0].body).last
+    return "" if last is None else last.name
+
+
+def prepare(child_id: str, what: object, parent: JobContext,
+            options: Mapping[str, Any]) -> tuple[str, Sequence[NewJob]]:
+    """See `ChildWorkflows`. A push hook surrounds the write of one child. Raises as `Queue.push`."""
+    if hooks.around_push or "eta" in options or "at" in options:
+        return "", ()
+    flow, given = _as_workflow(what, parent, options, "job.run")
+    if len(flow.definitions) > _SMALL_MAX:
+        return "", ()
+    jobs = _checked(parent, flow.jobs(child_id, parent.queue, given))
+    return _last_step(jobs), jobs if _is_small(jobs) else ()
+
+
 class _ChildQueue(Queue):
     """A queue that links a workflow to its parent after its jobs are checked, and no later than they are written."""
 
@@ -106,15 +147,10 @@ class _ChildQueue(Queue):
         self._parent, self._link = parent, link
 
     def _write_flow(self, jobs: Sequence[NewJob], connection: object) -> tuple[str, ...]:
-        root, *members = jobs = [jobs[0], *_with_tags_of(self._parent, jobs[1:])]
-        if (key := self._parent.serial) is not None and any(serial_key(job.key_spec) == key for job in jobs):
-            raise PermanentError(f"a job can't wait for a child with its own serial key {key!r}, which would "
-                                 "never get the turn: call its code directly, or push it without waiting")
-        check_keys_of_ancestors(self.store, self._parent.job_id, jobs)
-        last = first_plan(root.body).last
-        if is_small := len(members) == 1 and not members[0].delay_s and len(members[0].body) <= SHARES_MAX_BYTES:
+        jobs = _checked(self._parent, jobs)
+        if is_small := _is_small(jobs):
             index_tags(self.store, jobs, time.time_ns() // 1000)
-        if self._link("" if last is None else last.name, jobs if is_small else ()):
+        if self._link(_last_step(jobs), jobs if is_small else ()):
             return tuple(job.id for job in jobs)
         return super()._write_flow(jobs, connection)
 
@@ -125,7 +161,7 @@ def push(child_id: str, what: object, parent: JobContext, options: Mapping[str, 
     flow, given = _as_workflow(what, parent, options, "job.run")
     given["id"] = child_id
     _ChildQueue(parent, link).push(flow, **given)
-    return "" if _is_workflow(what) else flow.definitions[0].name
+    return next((one.name for one in flow.definitions), "")
 
 
 def compensation(what: object, parent: JobContext, options: Mapping[str, Any]) -> NewJob:

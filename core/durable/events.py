@@ -92,6 +92,7 @@ class Awaited(NamedTuple):
         name: The name of the sleep, event or child.
         until_ms: The deadline, or None.
         mailbox_id: The event's mailbox, the child's id, or else the job's own id.
+        is_gathered: The child's completion need not wake the job; see `gathers.py`. Any other end does.
     """
 
     what: WaitKind
@@ -99,6 +100,7 @@ class Awaited(NamedTuple):
     since_ms: int
     until_ms: int | None
     mailbox_id: str
+    is_gathered: bool = False
 
     @property
     def stored(self) -> tuple[int, str]:
@@ -212,7 +214,8 @@ def waiter_of(entry: KvEntry) -> str:
 
 def put_awaits(job_id: str, awaited: Awaited, number: int = 0, count: int = 1) -> Put:
     """Return the write that records one of a job's `count` waits."""
-    data = encode([*awaited.stored, awaited.since_ms, count])
+    fields = [*awaited.stored, awaited.since_ms, count]
+    data = encode([*fields, True] if awaited.is_gathered else fields)
     return Put(AWAITS, awaits_id(job_id, number), data, awaited.mailbox_id,
                _NO_DEADLINE if awaited.until_ms is None else awaited.until_ms)
 
@@ -232,9 +235,10 @@ def answer_in(entry: KvEntry) -> Answer:
 def awaited_in(entry: KvEntry) -> Awaited | None:
     """Decode an `awaits` entry, or return None if another program or a newer version wrote it."""
     match _plain(entry):
-        case [int(what), str(name), int(since_ms), *_] if what in set(WaitKind):
+        case [int(what), str(name), int(since_ms), *more] if what in set(WaitKind):
             return Awaited(WaitKind.MESSAGE if name.startswith(TAKE) else WaitKind(what), name.removeprefix(TAKE),
-                           since_ms, None if entry.position >= _NO_DEADLINE else entry.position, entry.list_name)
+                           since_ms, None if entry.position >= _NO_DEADLINE else entry.position, entry.list_name,
+                           is_gathered=more[1:2] == [True])
         case _:
             return None
 

@@ -64,6 +64,17 @@ def called(call: WakeRequest, waiting: Iterable[KvEntry]) -> list[KvEntry]:
     return list(filter(is_meant, waiting))
 
 
+def is_gathered(entry: KvEntry) -> bool:
+    """Return whether this waiter sleeps on when its child completes."""
+    return (found := awaited_in(entry)) is not None and found.is_gathered
+
+
+def completed_children(feed: Iterable[JobChange]) -> set[str]:
+    """Return the children whose last change is their completion."""
+    states = {one.job_id: one.state for one in feed if one.job_id.startswith(CHILD)}
+    return {child for child, state in states.items() if state is JobState.COMPLETED}
+
+
 def is_on_its_way(job_id: str, seen: WakeSnapshot) -> bool:
     """Return whether a job may be going to sleep: it runs, or admission has yet to process its sleep.
 

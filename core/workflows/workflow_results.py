@@ -3,30 +3,34 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.codec import SEALED
 from callboard.core.errors import CodecError, ResultLost
 from callboard.core.execution.large_results import whole
+from callboard.core.execution.result import reference_in
 from callboard.core.kv.values import ByIds
 from callboard.core.records import FlowRow, JobState
 from callboard.core.storage.ids import MEMBER, SINGLE, flow_of
+from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.payload_keys import sealing_of
 from callboard.core.workflows.additions import all_results
 from callboard.core.workflows.inputs import read_inputs
 from callboard.core.workflows.plan import Root
-from callboard.core.workflows.progress import plan_of
+from callboard.core.workflows.progress import first_plan, flows_of, plan_of
 from callboard.core.workflows.stored_plans import PLAN, RESULT
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
     from callboard.core.workflows.inputs import Input
 
 _CHANGES_MAX: Final = 100
+_CHANGES_PER_JOB: Final = 8
+_RESULTS_MAX: Final = 250
 
 
 def read_from(store: JobStore, inputs: Mapping[str, Input]) -> dict[str, Any]:
@@ -44,25 +48,59 @@ def results_of(store: JobStore, step_id: str) -> dict[int, bytes]:
     return {position: data and whole(store, data) for position, data in found.items()}
 
 
-def early_result(store: JobStore, job: JobRecord) -> bytes | None:
-    """Return the result of a workflow's only job, if the leader is bound to conclude the workflow with it.
+def early_results(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, bytes]:
+    """Return the result of each workflow's only job, if the leader is bound to conclude the workflow with it.
 
-    Empty bytes mean that it returned nothing. None means that the workflow may end otherwise: the job has failed, has
-    added steps or has no readable result, the workflow was cancelled, or the feed is too long to tell.
+    Empty bytes mean that it returned nothing. A job is left out if the workflow may end otherwise: the job has failed,
+    has added steps or has no readable result, the workflow was cancelled, or the feed is too long to tell.
     """
-    if job.state is not JobState.COMPLETED or (job.result or b"").startswith(SEALED):
-        return None
-    flow = flow_of(job.id)
-    found = store.read_entries([ByIds(PLAN, [flow])], feed_max=_CHANGES_MAX)
-    plans = [plan_of(FlowRow(flow, entry.version, entry.data, None)) for entry in found.entries[0]]
-    usual = {(flow, JobState.WAITING), (job.id, JobState.COMPLETED), (flow, JobState.COMPLETED)}
-    if (len(found.feed) >= _CHANGES_MAX or found.now_ms >= (job.result_until_ms or 0)
-            or any(flow_of(one.job_id) == flow and (one.job_id, one.state) not in usual for one in found.feed)
-            or any(len(plan.steps) != 1 or plan.root not in (Root.OPEN, Root.DONE) for plan in plans)):
-        return None
-    with suppress(CodecError, ResultLost):  # whoever reads the workflow's result gets the error
-        return whole(store, job.result) if job.result else b""
-    return None
+    results: dict[str, bytes] = {}
+    completed = {flow_of(job.id): job for job in jobs
+                 if job.state is JobState.COMPLETED and not (job.result or b"").startswith(SEALED)}
+    if not completed:
+        return results
+    feed_max = _CHANGES_MAX + _CHANGES_PER_JOB * (len(completed) - 1)
+    found = store.read_entries([ByIds(PLAN, list(completed))], feed_max=feed_max)
+    plans = {entry.id: plan_of(FlowRow(entry.id, entry.version, entry.data, None)) for entry in found.entries[0]}
+    feed = flows_of(found.feed)
+    for flow, job in completed.items():
+        plan = plans.get(flow)
+        usual = {(flow, JobState.WAITING), (job.id, JobState.COMPLETED), (flow, JobState.COMPLETED)}
+        if (len(found.feed) >= feed_max or found.now_ms >= (job.result_until_ms or 0)
+                or any((one.job_id, one.state) not in usual for one in feed.get(flow, ()))
+                or (plan is not None and (len(plan.steps) != 1 or plan.root not in (Root.OPEN, Root.DONE)))):
+            continue
+        with suppress(CodecError, ResultLost):  # whoever reads the workflow's result gets the error
+            results[job.id] = whole(store, job.result) if job.result else b""
+    return results
+
+
+def small_results(store: JobStore, flows: Iterable[JobRecord]) -> dict[str, bytes]:
+    """Return the results of the completed workflows whose last step is a single job, except large or unreadable ones.
+
+    Empty bytes mean that the job returned nothing.
+    """
+    last_step, sealing = cache(_last_single_step), sealing_of(store)
+    ids = [f"{flow.id}{MEMBER}{step}" for flow in flows
+           if flow.state is JobState.COMPLETED and (step := last_step(flow.body))]
+    results: dict[str, bytes] = {}
+    for part in in_parts(ids, _RESULTS_MAX):
+        stored = {entry.id: entry.data for entry in store.read_entries([ByIds(RESULT, part)]).entries[0]}
+        for job_id in part:
+            with suppress(CodecError):  # whoever reads that workflow's result alone gets the error
+                if (data := stored.get(job_id, b"")) and sealing is not None:
+                    data = sealing.open(data, "result", job_id)
+                if not data or (not data.startswith(SEALED) and reference_in(data) is None):
+                    results[flow_of(job_id)] = data
+    return results
+
+
+def _last_single_step(body: bytes) -> str:
+    try:
+        last = first_plan(body).last
+    except CodecError:
+        return ""
+    return "" if last is None or last.many else last.name
 
 
 def _result_of(store: JobStore, job_id: str) -> bytes | None:

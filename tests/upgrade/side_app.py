@@ -66,3 +66,12 @@ async def long_sleeper(name: str) -> list:
         await job.astep("ask", job.areceive, "go")
     await job.areceive("end")
     return [before, await job.astep("after", report, f"{name}/after")]
+
+
+@callboard.job(max_attempts=1)
+async def gatherer(name: str) -> list:
+    """Its first three children end at once, and the others when there is a file of its name."""
+    job = callboard.current_job()
+    children = [*(echo.bind(f"{name}/{n}") for n in range(3)), *(hold.bind(f"{name}/{n}", name) for n in range(3, 6))]
+    results = await asyncio.gather(*(job.arun(f"child {n}", child) for n, child in enumerate(children)))
+    return [[result[0] for result in results[:3]] + results[3:], version()]

@@ -250,3 +250,27 @@ def test_clients_of_both_versions_reach_nodes_of_both_from_another_machine(clust
         for producer in cluster.producers.values():
             ask, expected = partial(producer, "from_another_machine", next(slots)), [leader, nodes, sorted(BOTH), nodes]
             eventually(lambda ask=ask, expected=expected: ask() == expected, DEADLINE_S, f"it sees {expected}")
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(("kind", "old_source"), [("postgresql", old_version.V1_1), ("redis", old_version.V1_1)],
+                         indirect=["old_source"])
+def test_either_version_leads_and_resumes_a_parent_of_gathered_children(cluster):
+    for version in BOTH:
+        cluster.start_producer(version)
+        cluster.start_worker(version)
+    for leader in BOTH:
+        cluster.start_candidate(leader, f"{leader}-leader")
+        cluster.hand_over_to(f"{leader}-leader")
+        for first in BOTH:
+            cluster.give_jobs_to(first)
+            cluster.producers[NEW]("push", "gatherer", name := f"{leader}-{first}", {}, {"queue": "shared"})
+            eventually(lambda name=name: sum(line.startswith(f"+{name}/") for line in reports()) == 3, DEADLINE_S,
+                       "all children have begun")
+            cluster.give_jobs_to(OTHER[first])
+            Work(cluster).wait_asleep(name)
+            Path(name).touch()
+            ((results, last),) = cluster.producers[NEW]("results", [name], DEADLINE_S)
+            assert [line.lstrip("-").split()[0] for line in results] == [f"{name}/{n}" for n in range(6)]
+            assert last == OTHER[first]
+    assert len(reports()) == 4 * (3 + 2 * 3), "each child ran once"

@@ -174,6 +174,12 @@ class Run(Execution):
         return self.batch.runs.executor
 
     @property
+    def spare_slots(self) -> int:
+        """See `Execution`."""
+        is_limited = self.body.options.get("limit") or self.context.tenant
+        return 0 if is_limited or not self.definition.is_async else self.batch.runs.async_slots // 2
+
+    @property
     def is_strict(self) -> bool:
         """See `Execution`."""
         return self.definition.strict
@@ -513,6 +519,7 @@ class Runs:
         self.reports_state = reports_state
         self.executor, self.memory = executor, memory
         self.before_program: Callable[[JobContext], None] = lambda _: None
+        self.async_slots = 0  # those that share an event loop
         self.extend = extend
         self.log_event = log_event
         self.progress = progress

@@ -169,7 +169,7 @@ class AsyncProcess(WorkerProcess):
         self._start()
 
     def _resize(self, slots: int) -> None:
-        self._slots = slots
+        self._slots = self.runs.async_slots = slots
         self._free = [Slot(number) for number in reversed(range(slots)) if number not in self._busy]
         self._start()
 

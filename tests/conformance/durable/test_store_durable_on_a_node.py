@@ -56,7 +56,7 @@ class Node(NodeStopSignal):
 @pytest.fixture
 def node(monkeypatch):
     DONE.clear()
-    child_waits._slot_wait.cache_clear()
+    child_waits.slot_wait_of.cache_clear()
     monkeypatch.setattr(slot_wait, "WAIT_MAX_S", 60.0)
     monkeypatch.setattr(step_history, "CLOCK_MAX_AGE_NS", 10**12)
     put_up(made := Node())

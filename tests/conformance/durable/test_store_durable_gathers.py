@@ -1,0 +1,200 @@
+"""Children that begin together share their writes, and their parent is not replayed for each."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import contextmanager
+
+import pytest
+from durable_rig import Days
+
+import callboard
+from callboard.backends.durable import child_batches, run_state
+from callboard.core.definitions.hooks import hooks
+from callboard.core.durable.dependents import dependents_among
+from callboard.core.durable.events import all_awaited_by
+from callboard.core.durable.gathers import SLEEP_MAX_S
+from callboard.core.execution.result import RESULT_MAX_BYTES
+from callboard.core.records import JobState, QueueLimits
+
+RAN = []
+
+
+@callboard.job(name="gathers.child", max_attempts=1)
+def child(value):
+    RAN.append(value)
+    if value == "fails":
+        raise ValueError(value)
+    return bytes(RESULT_MAX_BYTES + 1) if value == "large" else value
+
+
+@callboard.job(name="gathers.parent", max_attempts=1, strict=True)
+async def parent(values: list, how: str = "gather", options: dict | None = None):
+    async def followed(call):
+        RAN.append(f"after {await call}")
+
+    job = callboard.current_job()
+    calls = [job.arun(f"child {n}", child.bind(value), **options or {}) for n, value in enumerate(values)]
+    if how == "task group":
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(call) for call in calls]
+        return [task.result() for task in tasks]
+    if how == "race":
+        done, _ = await asyncio.wait(map(asyncio.create_task, calls), return_when=asyncio.FIRST_COMPLETED)
+        return done.pop().result()
+    found = await asyncio.gather(*(map(followed, calls) if how == "followed" else calls),
+                                 return_exceptions=how == "errors")
+    return [type(one).__name__ if isinstance(one, Exception | bytes) else one for one in found]
+
+
+@pytest.fixture
+def days(rig):
+    RAN.clear()
+    return Days(rig)
+
+
+@pytest.fixture
+def writes(days, monkeypatch):
+    """The number of jobs that each write of a history has pushed."""
+    found, apply_changes = [], days.rig.store.apply_changes
+
+    def recording(changes, *args, **options):
+        if options.get("durable"):
+            found.append(len(changes[0].jobs))
+        return apply_changes(changes, *args, **options)
+
+    monkeypatch.setattr(days.rig.store, "apply_changes", recording)
+    return found
+
+
+def start(days, *args):
+    """Run a parent until it sleeps. Return its id, and the unreported outcomes of its children in their order."""
+    job_id = days.queue.push(parent.bind(*args))
+    days.finish(days.execute(days.take()))
+    return job_id, [days.execute(job) for job in iter(days.take, None)]
+
+
+def replays_after(days, outcomes):
+    replays = 0
+    for outcome in outcomes:
+        days.finish(outcome)
+        replays += days.work(0.01)
+    return replays
+
+
+@pytest.mark.parametrize("how", ["gather", "task group"])
+def test_gathered_children_take_one_push_and_one_replay(days, writes, how):
+    job_id, outcomes = start(days, values := list(range(8)), how)
+    assert (writes, values) == ([16, 0], RAN)
+    assert (replays_after(days, outcomes), days.result(job_id)) == (1, values)
+    assert writes == [16, 0, 0, 0]
+    assert [days.queue.result(job_id, step=f"child {n}", timeout=0) for n in values] == values
+
+
+@pytest.mark.slow
+def test_children_that_end_in_reverse_order_take_few_replays(days):
+    job_id, outcomes = start(days, values := list(range(60)))
+    assert replays_after(days, outcomes[::-1]) <= 12
+    assert days.result(job_id) == values
+
+
+@pytest.mark.slow
+def test_thousand_children_take_few_writes(days, writes):
+    job_id = days.queue.push(parent.bind(values := list(range(1_000))))
+    while days.rig.state(job_id) in (JobState.READY, JobState.DELAYED):
+        days.rig.assign(days.session, 100)
+        jobs = days.rig.take(days.session)
+        assert jobs
+        days.rig.store.finish(days.session, [days.execute(job) for job in jobs])
+        days.lead()
+    assert (days.result(job_id), writes[:2]) == (values, [1_000, 1_000])
+    assert len(writes) <= 8
+
+
+@pytest.mark.parametrize("end", ["failure", "cancel"])
+def test_any_other_end_of_a_gathered_child_wakes_the_parent(days, end):
+    job_id, outcomes = start(days, [0, "fails", 2, 3, 4])
+    if end == "failure":
+        days.finish(outcomes[1])
+    else:
+        days.rig.store.cancel(outcomes[1].held.id.partition("~")[0])
+    assert (days.work(), days.rig.state(job_id)) == (1, JobState.FAILED)
+
+
+@pytest.mark.parametrize("how", ["followed", "race"])
+def test_a_completion_that_the_jobs_code_awaits_wakes_it(days, how):
+    job_id, outcomes = start(days, list(range(5)), how)
+    assert replays_after(days, outcomes[1:2]) == 1
+    assert (days.result(job_id) == 1) if how == "race" else (RAN[-1] == "after 1")
+
+
+def test_the_winner_among_completed_children_is_the_first_and_is_stored(days):
+    job_id, outcomes = start(days, list(range(5)), "race")
+    for outcome in outcomes[::-1]:
+        days.rig.clock.advance(1)
+        days.finish(outcome)
+        days.lead()
+    days.work()
+    assert days.result(job_id) == days.queue.result(job_id, step="child 4", timeout=0) == 4
+
+
+def test_a_completion_shows_at_once_and_reaches_the_history_within_a_minute(days):
+    job_id, outcomes = start(days, list(range(6)))
+    assert replays_after(days, outcomes[:1]) == 0
+    assert days.queue.result(job_id, step="child 0", timeout=0) == 0
+    awaited = all_awaited_by(days.rig.store, [job_id], 10)[job_id]
+    assert sorted(one.name for one in awaited) == [f"child {n}" for n in range(1, 6)]
+    assert (days.work(SLEEP_MAX_S), days.work(10 * SLEEP_MAX_S)) == (1, 0)
+    assert replays_after(days, outcomes[1:2]) == 1
+
+
+def test_each_child_keeps_its_own_outcome(days):
+    job_id = days.queue.push(parent.bind([None, "large", "fails", {"a": [1]}, 0], "errors"))
+    days.work()
+    assert days.result(job_id) == [None, "bytes", "JobFailed", {"a": [1]}, 0]
+
+
+def test_only_the_children_beyond_a_full_queue_get_its_error(days):
+    days.rig.store.set_queue("q", limits=QueueLimits(max_depth=4))
+    job_id = days.queue.push(parent.bind([0, 1, 2, 3], "errors"))
+    days.work()
+    assert days.result(job_id) == [0, 1, "QueueFull", "QueueFull"]
+
+
+def test_children_of_one_serial_key_run_in_the_order_of_their_calls(days, writes, monkeypatch):
+    monkeypatch.setattr(child_batches, "JOBS_MAX", 10)
+    days.queue.push(parent.bind(values := list(range(7)), "gather", {"serial": "key"}))
+    days.work()
+    assert (writes[:2], values) == ([10, 4], RAN)
+
+
+@pytest.mark.parametrize("lost", ["request", "reply"])
+def test_a_lost_push_starts_each_child_once_and_keeps_their_order(days, monkeypatch, lost):
+    apply_changes = days.rig.store.apply_changes
+
+    def failing(changes, *args, **options):
+        monkeypatch.setattr(days.rig.store, "apply_changes", apply_changes)
+        if lost == "reply":
+            apply_changes(changes, *args, **options)
+        raise callboard.StoreUnavailable("no answer")
+
+    monkeypatch.setattr(days.rig.store, "apply_changes", failing)
+    monkeypatch.setattr(run_state, "_PAUSE_S", 0.0)
+    job_id, outcomes = start(days, values := [0, 1, 2, 3], "gather", {"parent_close_policy": "cancel"})
+    bound = dependents_among(days.rig.store, flows := [one.held.id.partition("~")[0] for one in outcomes])
+    assert [bound[flow].number for flow in flows] == [1, 2, 3, 4]
+    replays_after(days, outcomes)
+    assert days.result(job_id) == values == RAN
+
+
+def test_a_push_hook_surrounds_the_write_of_each_child(days, monkeypatch):
+    stored = []
+
+    @contextmanager
+    def hook(push):
+        yield
+        stored.append(days.rig.store.job(push.ids[0]) is not None)
+
+    monkeypatch.setattr(hooks, "around_push", [hook])
+    start(days, [0, 1, 2])
+    assert stored == [True] * 4
