@@ -41,9 +41,16 @@ TARGETS = {
     "core/storage/retention.py": "rule|of|by_queue|state_age_s|pinned_ms|stored_ttl_s",
     "core/storage/stored_retention.py": "settings_in|_rule_in|set_rule",
     "core/storage/tags.py": "_after_check|_only|.*_without", "core/storage/unused_queues.py": ".*",
-    "core/workflows/rerun.py": "following|states_to_reset|remembering"}
+    "core/workflows/rerun.py": "following|states_to_reset|remembering",
+    "backends/store/memory/leader.py": "_?prune", "backends/store/memory/operators.py": "prune_finished|erase|purge",
+    "backends/store/memory/table.py": "erase|prune|sweep", "backends/store/sql/erase.py": ".*",
+    "backends/store/sql/operator.py": "_?purge.*", "backends/store/sql/prune.py": "(?!__).*",
+    "backends/store/redis/operator.py": "erase|_?purge.*", "backends/store/redis/prune.py": "(?!__).*"}
 """The names of the functions to mutate, by file."""
-TESTS = ["tests/unit/core/storage", "tests/unit/core/workflows", "tests/unit/backends/test_result_files.py",
+STORES = {"backends/store/sql": "sqlite", "backends/store/redis": "redis"}
+"""The store whose tests run for a folder. All other code is tested in memory."""
+TESTS = ["tests/unit/core/durable/test_rewind.py",
+         "tests/unit/core/storage", "tests/unit/core/workflows", "tests/unit/backends/test_result_files.py",
          "tests/unit/bootstrap/test_bulk.py", "tests/unit/bootstrap/test_restarted_approvals.py",
          "tests/unit/backends/durable/test_inbox_waits.py", "tests/conformance"]
 SUBJECTS = re.compile(r"tests/unit|eras|retention|prune|purge|restarts|rerun|fork|inbox|recalls|tags|large|approvals|"
@@ -97,6 +104,10 @@ def _codes(code: CodeType) -> Iterator[CodeType]:
             yield from _codes(constant)
 
 
+def _store_of(path: str) -> str:
+    return STORES.get(path.rpartition("/")[0], "memory")
+
+
 def _passes(test: pytest.Item) -> bool:
     return not any(report.failed for report in runtestprotocol(test, log=False, nextitem=test.session))
 
@@ -111,9 +122,10 @@ class Runner:
         self._cost_s: dict[pytest.Item, float] = {}
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
-        """Run the tests in memory once, and then the mutants."""
+        """Run the tests once, and then the mutants."""
+        stores = set(map(_store_of, self._paths))
         for test in session.items:
-            if SUBJECTS.search(test.nodeid) and ("/unit/" in test.nodeid or "memory" in test.name):
+            if SUBJECTS.search(test.nodeid) and ("/unit/" in test.nodeid or any(one in test.name for one in stores)):
                 self._record(test)
         gc.unfreeze()
         functions = [one for one in gc.get_objects() if type(one) is FunctionType]
@@ -142,7 +154,8 @@ class Runner:
         self._cost_s[test] = time.process_time() - started_s
 
     def _survives(self, path: str, mutant: Mutant, functions: list[FunctionType]) -> bool:
-        tests = {test for line in mutant.lines for test in self._tests[path, line] if self._cost_s[test] < TEST_MAX_S}
+        tests = {test for line in mutant.lines for test in self._tests[path, line]
+                 if self._cost_s[test] < TEST_MAX_S and ("/unit/" in test.nodeid or _store_of(path) in test.name)}
         codes = {code.co_qualname: code for code in _codes(compile(mutant.source, path, "exec"))}
         if pid := os.fork():
             return os.waitpid(pid, 0)[1] == 0

@@ -11,12 +11,14 @@ from durable_rig import DAY_S, Days
 import callboard
 from callboard import current_job
 from callboard.actors.admin.commands import execute
+from callboard.actors.leader import inboxes
 from callboard.core.durable import approvals, inbox
 from callboard.core.durable.state_expiry import expire_states
 from callboard.core.durable.state_owners import OWNERS, SUFFIX
 from callboard.core.erasure import search
 from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure
+from callboard.core.errors import StaleEpoch
 from callboard.core.execution import large_results, recalls
 from callboard.core.kv.kinds import STATE
 from callboard.core.kv.values import Change, Drop, Put
@@ -25,7 +27,7 @@ from callboard.core.messages import PurgeQueue, PurgeTenant, StopKey
 from callboard.core.records import JobState, KeyLimit, NewJob
 from callboard.core.scheduling.debounce import REQUEST
 from callboard.core.storage.retention import RetentionRule, RetentionSettings
-from callboard.core.storage.unused_queues import drop_if_unused
+from callboard.core.storage.unused_queues import drop_if_unused, drop_unused
 
 pytestmark = pytest.mark.slow("sqlite", "mariadb", "postgresql", "redis", "sealed")
 ACME, TAG = Customer(tenant="acme"), Customer(tag="customer:acme")
@@ -126,10 +128,55 @@ def test_empty_queue_that_a_node_serves_stays(engine):
     assert not drop_if_unused(engine.rig.store, "q")
 
 
+def test_only_a_purge_that_finds_nothing_removes_its_queue(engine, rig):
+    engine.queue.push(echo.bind(""), queue="old")
+    for command, stays in ((PurgeQueue("old"), True), (PurgeTenant("old", "acme"), True), (PurgeQueue("old"), False)):
+        execute(rig.store, command)
+        rig.store.prune_finished()
+        assert ("old" in {one.queue for one in rig.store.counts()}) is stays
+
+
+def test_served_queue_stays_beside_an_unused_one(engine, rig):
+    for name in ("q", "old"):
+        engine.queue.cancel(engine.queue.push(echo.bind(""), queue=name))
+    rig.store.prune_finished()
+    assert (drop_if_unused(rig.store, "q"), drop_if_unused(rig.store, "old")) == (False, True)
+
+
+@pytest.mark.parametrize("delete", [lambda store: inbox.purge(store, "q", None),
+                                    lambda store: inbox.clear(store, inbox.inbox_id_of_key("endless"))],
+                         ids=["purge", "clear"])
+def test_running_reader_continues_as_new_after_its_messages_are_deleted(engine, delete):
+    engine.queue.post(endless.bind(), 1)
+    engine.lead()
+    outcome = engine.execute(engine.take())
+    delete(engine.rig.store)
+    engine.finish(outcome)
+    engine.work()
+    assert len(engine.queue.jobs()) == 2
+
+
+def test_failed_job_keeps_its_messages_for_a_retry(engine, rig):
+    @callboard.job(name="stays.flaky", max_attempts=1)
+    def flaky():
+        runs.append(1 / len(runs))
+        return current_job().take("row", timeout=0)
+
+    runs = []
+    engine.queue.post(job_id := engine.queue.push(flaky.bind()), "kept")
+    engine.work()
+    inboxes.check_inboxes(rig.store, rig.epoch, [job_id])
+    runs.append(1)
+    rig.store.retry_failed(job_id, None)
+    engine.work()
+    assert engine.result(job_id) == "kept"
+
+
 # Expiry
 
 
-@pytest.mark.parametrize(("key", "age_s"), [("cart:1", 1), ("cart:$vip:1", 2), ("cart:$vip:7", 3), ("card:1", None)])
+@pytest.mark.parametrize(("key", "age_s"), [("cart:1", 1), ("cart:$vip:1", 2), ("cart:$vip:7", 3), ("cart:$x", 1),
+                                            ("card:1", None)])
 def test_state_is_kept_by_its_own_rule_or_its_longest_prefix(key, age_s):
     rules = {"cart:*": 1, "cart:$vip:*": 2, "cart:$vip:7": 3}
     settings = RetentionSettings(keys={name: RetentionRule(state_s=one) for name, one in rules.items()})
@@ -148,6 +195,26 @@ def test_state_that_is_saved_as_it_expires_stays(engine, rig, monkeypatch):
     before_write(monkeypatch, rig.store, lambda: saved("b"))
     expire_states(rig.store, rig.epoch, settings, (), rig.store.store_now_ms())
     assert engine.queue.state("cart") == {"a": True, "b": True}
+
+
+def test_deposed_leader_deletes_nothing(engine, rig):
+    engine.queue.push(save.bind("a"), serial="cart")
+    engine.queue.push(report.bind(), result_ttl=60)
+    asking = engine.queue.push(ask.bind("a"))
+    engine.queue.cancel(engine.queue.push(echo.bind(""), queue="old"))
+    engine.work()
+    engine.queue.cancel(asking)
+    epoch, settings = rig.epoch, RetentionSettings({"": RetentionRule(state_s=60)})
+    expire_states(rig.store, epoch, settings, (), rig.store.store_now_ms())
+    rig.clock.advance(DAY_S)
+    rig.depose()
+    before = entries(rig.store)
+    for task in (lambda: expire_states(rig.store, epoch, settings, (), rig.store.store_now_ms()),
+                 lambda: large_results.prune_due(rig.store, epoch), lambda: approvals.sweep(rig.store, epoch, 0),
+                 lambda: drop_unused(rig.store, epoch)):
+        with pytest.raises(StaleEpoch):
+            task()
+    assert entries(rig.store) == before
 
 
 def test_stream_outlasts_an_expired_large_result(engine, rig):
@@ -295,7 +362,44 @@ def test_rerun_keeps_earlier_and_unread_events_and_earlier_pieces(engine):
         engine.queue.send(job_id, name, "new")
         engine.work()
     assert engine.result(job_id) == ["old", "new", "new", "new", "old"]
-    assert "intro" in repr(list(engine.queue.stream(job_id)))
+    assert [piece.value for piece in engine.queue.stream(job_id)] == ["intro", "draft", None, "draft"]
+    assert [piece.step for piece in engine.queue.stream(job_id) if piece.value is None] == ["draft"], "retracted"
+
+
+def test_rerun_keeps_a_history_of_several_pages(engine):
+    @callboard.job(name="stays.long")
+    def long():
+        for number in range(400):
+            current_job().step(f"step {number}", lambda number=number: ran.append(number) or "x" * 2_000)
+        current_job().receive("end")
+
+    ran = []
+    job_id = engine.queue.push(long.bind())
+    engine.work()
+    engine.queue.rerun(job_id, "step 200")
+    engine.work()
+    assert ran == [*range(400), *range(200, 400)]
+
+
+def test_rerun_of_a_child_drops_only_its_own_answers_at_the_parent(engine):
+    @callboard.job(name="stays.asks_twice")
+    def asks_twice():
+        return current_job().receive("first"), current_job().receive("second")
+
+    @callboard.job(name="stays.delegates")
+    def delegates():
+        return current_job().run("child", asks_twice.bind()), current_job().receive("own")
+
+    job_id = engine.queue.push(delegates.bind())
+    for name in ("own", "first"):
+        engine.queue.send(job_id, name, "old")
+        engine.work()
+    engine.queue.rerun(engine.queue.jobs(name="stays.asks_twice")[0].id, "first")
+    for name in ("first", "second"):
+        engine.work()
+        engine.queue.send(job_id, name, "new")
+    engine.work()
+    assert engine.result(job_id) == [["new", "new"], "old"]
 
 
 @callboard.job(name="stays.races")
