@@ -40,7 +40,7 @@ _REAL_MINUTES: Final = 5
 """After so many, the board knows that the queues become shorter."""
 _BAD_MINUTES: Final = 10
 _DEPLOYED_MINUTES_AGO: Final = 12
-_PICTURES: Final = {"first": ("", 655), "failures": ("failures", 380), "work": ("work", 575),
+_PICTURES: Final = {"first": ("", 925), "failures": ("failures", 380), "work": ("work", 575),
                     "changes": ("changes?at={bad_ms}", 850)}
 
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from markupsafe import Markup
 
 from callboard.core.monitoring.attention import most_telling
+from callboard.core.monitoring.waiting import earliest
 from callboard.status import blocked_queues, stuck_of
 from callboard.web import charts
 from callboard.web.access import Role
@@ -126,7 +127,7 @@ def _all(snapshot: Snapshot) -> QueueRow:
     failed = [sum(column) for column in zip(*(line.failed for line in lines), strict=True)]
     running = min(status.slots, sum(queue.running for queue in status.queues))
     return QueueRow("All queues", waiting_text(*status.queues),
-                    snapshot.age(min(snapshot.first_ms.values(), default=None)),
+                    snapshot.age(earliest(queue.waits.since_ms for queue in status.queues)),
                     running=f"{running:,} of {status.slots:,}", rate=_rate(completed), idle=not running, kind="all",
                     past=charts.bars(completed, failed,
                                      "Jobs that completed, by the minute; below them those that failed"))

@@ -14,7 +14,6 @@ from callboard.web.redaction import NodeNames
 from callboard.web.stream_tail import StreamTails
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
 
     from callboard.client import Client
     from callboard.core.monitoring.throughput import Series
@@ -36,7 +35,6 @@ class Snapshot:
     Attributes:
         now_ms: The store's clock.
         history: The last hour's complete minutes.
-        first_ms: Per queue, the start of the longest wait for a slot or a limit, counted within opening hours.
         due: The next delayed jobs.
     """
 
@@ -44,7 +42,6 @@ class Snapshot:
     status: Status
     history: History
     schedules: tuple[ScheduleRow, ...]
-    first_ms: Mapping[str, int]
     due: tuple[DueTime, ...]
     failed: Failed
 
@@ -105,9 +102,8 @@ def read_snapshot(client: Client, kept: Kept) -> Snapshot:
     now_ms = store.store_now_ms()
     history = kept.past.read(store, now_ms)
     status = client.status(history)
-    first_ms = {one.queue: at_ms for one in status.queues if (at_ms := one.waits.due_since_ms) is not None}
     return Snapshot(
         now_ms=now_ms, status=status, history=history, schedules=store.schedules(),
-        first_ms=first_ms, due=store.due_times(DUE_MAX),
+        due=store.due_times(DUE_MAX),
         failed=kept.failures.read(store, status.jobs.failed_jobs, now_ms),
     )

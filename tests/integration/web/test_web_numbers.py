@@ -94,6 +94,7 @@ def test_steps_count_as_waiting_and_call_a_person_when_one_has_failed(board, nod
                      NewJob("f~b", "send", "emails", b"\x81\xa1a\x80", waits=True)])
     assert read(board.page(), "h1") == "All queues keep up."
     assert "2 jobs wait for other steps." in board.page()
+    assert re.search(r"All queues 2 ([\d.]+ m?s) .* emails 2 \1", read(board.page())), "the same longest wait"
     node.store.apply_changes([Change(moves=[Move("f", Event.GIVE_UP, error=b"\x90")])])
     page = fresh(board)
     assert read(page, "h1") == "1 job has failed."
