@@ -4,6 +4,7 @@ Each Python comes from conda-forge, and gets the locked packages in `.venv/pytho
 versions, and the others go to pytest.
 """
 
+# ruff: noqa: S603 - the commands are fixed, but for the developer's own arguments
 from __future__ import annotations
 
 import subprocess

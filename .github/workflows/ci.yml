@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.14"]
+        python: ["3.11", "3.15"]
     runs-on: ubuntu-latest
     container:
       image: python:${{ matrix.python }}-bookworm  # the tests take their servers from Debian 12's packages

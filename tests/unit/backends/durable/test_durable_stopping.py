@@ -438,7 +438,8 @@ def test_stopped_step_awaits_only_the_tasks_that_it_was_blocked_on(lab, block_on
         stopped.set()
         await asyncio.wait([task])
         await job.astep("refund", lab.do, "refunded")
-        assert not kept[0].done()
+        assert kept[0].cancel(), "it still ran"
+        await asyncio.wait(kept)
 
     assert (lab.start(order, strict=True), lab.did) == (["completed"], ["charged", "refunded"])
     assert warnings_of(lab) == [("left_running", "pay")]
