@@ -2,7 +2,7 @@
 
 One thread does the leader's rounds and a node's store calls, and runs no job. One server holds a tenth of the backlog,
 and another all of it. They take turns, so that a busy machine slows both. A round admits and completes jobs of the
-backlog, or plain jobs beside it. Writes its rows into backlogs.json; RESULTS.md has them.
+backlog, or plain jobs beside it. Writes its rows into backlogs.json, for the report.
 """
 
 from __future__ import annotations

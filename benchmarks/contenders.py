@@ -6,12 +6,14 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
+import calls
 import loads
 import realwork
 from works import HTTP, WORKS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
+    from pathlib import Path
 
 ALL = frozenset({"push", "noop", "idle", "later", "bytes", *(work.name for work in WORKS)})
 """Measures: push single and bulk, drain of no-op jobs, idle latency and memory, jobs due later, the bytes of a
@@ -21,7 +23,9 @@ ONCE = ALL - {"push", "noop", "idle", "bytes", "sleep 10 ms"}
 NODE, RUBY = "node", "ruby"
 """The environments of those that are written for Node.js (nodejs.py) and Ruby (ruby.py)."""
 SHORT = frozenset({"push", "noop", "idle"})
-MAIN, LOADS, MYSQL = "main", "loads", "mysql"
+MAIN, LOADS, MYSQL, CALLS, APP = "main", "loads", "mysql", "calls", "app"
+RESTATE = "restate"
+"""The place of the one contender that has a server of its own (restateserver.py)."""
 _NONE: Mapping[str, str] = MappingProxyType({})
 
 
@@ -41,6 +45,8 @@ class Contender:
         nodes: worker processes (node processes) that are started.
         leader_apart: whether another node without slots is started first, and leads.
         rtt_ms: added to each round trip to the server.
+        only_loads: the names of the production loads that it runs, if not all.
+        python: the interpreter of another checkout of callboard.
     """
 
     name: str
@@ -54,11 +60,16 @@ class Contender:
     nodes: int = 1
     leader_apart: bool = False
     rtt_ms: int = 0
+    only_loads: frozenset[str] = frozenset()
+    python: Path | None = None
 
     @property
     def group(self) -> str:
         """Contenders of one group share tables, so they must be measured on one machine."""
-        return LOADS if self.measures & loads.MEASURES else MYSQL if self.place == "mysql" else MAIN
+        for group, measures in ((LOADS, loads.MEASURES), (CALLS, calls.MEASURES), (APP, {APP})):
+            if self.measures & measures:
+                return group
+        return MYSQL if self.place == "mysql" else MAIN
 
     @property
     def repeated(self) -> frozenset[str]:
@@ -155,19 +166,30 @@ _LOADS = tuple(sorted((*_under_load("postgresql", "callboard", "postgresql", "ca
                        *_under_load("dbos", "dbos", "postgresql", "DBOS"),
                        *_under_load("mysql", "callboard", "mysql", "callboard"),
                        *_under_load("redis", "callboard", "redis", "callboard")), key=lambda one: one.rtt_ms))
+_ASYNC = MappingProxyType({"BENCH_POOL": "asyncio", "BENCH_SLOTS": str(calls.SLOTS)})
+_CALLS = (*(Contender(f"calls-{place}", f"callboard, {place}", "callboard_calls", "callboard", place, "callboard",
+                      _ASYNC, calls.MEASURES) for place in _STORES),
+          Contender("calls-restate", "Restate", "restate_calls", "restate", RESTATE, "restate-sdk",
+                    measures=calls.MEASURES),
+          Contender("calls-dbos", "DBOS, postgresql", "dbos_calls", "dbos", "postgresql", "dbos",
+                    measures=calls.MEASURES))
+_APPS = tuple(Contender(f"app-{name}{suffix}", title + setting, "celery_tasks", package, "redis-everysec", package,
+                        MappingProxyType({"BENCH_ACKS_LATE": late}), frozenset({APP}))
+              for suffix, setting, late in (("", "", ""), ("-late", ", `acks_late`", "1"))
+              for name, title, package in (("node", "callboard", "callboard"), ("worker", "Celery's worker", "celery")))
 _SLOW = {"arq", "saq", "celery-threads", "rq", "rq-simple"}
 """Never the best at anything on Redis: how it syncs makes no difference to the goals."""
 CONTENDERS = (*_BARE, _LIST, *_OURS, _FOUR, _APART, *_REDIS_PEERS, *_OTHER_PEERS, *_FOREIGN_PEERS, *_HUNDRED, *_REAL,
-              *_LOADS, *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW))
+              *_LOADS, *_CALLS, *_APPS,
+              *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW))
 BY_NAME = {one.name: one for one in CONTENDERS}
-SCRIPTS = ("growth", "leader", "startup", "streams", "backlogs", "keys", "sleepers", "api", "celery_broker")
+SCRIPTS = ("growth", "leader", "startup", "streams", "backlogs", "keys", "sleepers", "api")
 """The scripts that a run includes beside the contenders."""
 
 
 def groups_of(names: Iterable[str]) -> set[str]:
     """Return the groups of these contenders and scripts."""
-    own = {"celery_broker"}  # its table compares only its own rows
-    return {BY_NAME[name].group if name in BY_NAME else name if name in own else MAIN for name in names}
+    return {BY_NAME[name].group if name in BY_NAME else MAIN for name in names}
 
 
 def chosen(only: str) -> list[str]:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from calls import GATHER, MANY, metric
 from contenders import CONTENDERS, NODE, RUBY
 from loads import INBOXES, REPLIES
 from measure import table as markdown_table
@@ -133,12 +134,12 @@ def _against_plain(name: str, what: str) -> _Against:
     return _Against(name, name, f"real {what}", "real plain")
 
 
-def _count(what: str, load: str, **most: int) -> list[Goal]:
-    return [Goal(f"{what} on PostgreSQL: {unit}", goal, _Own(_LOAD, f"{load} {unit}"), less=True, unit=unit)
+def _count(what: str, load: str, ours: str = "load-postgresql", **most: float) -> list[Goal]:
+    return [Goal(f"{what} on PostgreSQL: {unit}", goal, _Own(ours, f"{load} {unit}"), less=True, unit=unit)
             for unit, goal in most.items()]
 
 
-_LOAD, _REMOTE = "load-postgresql", "remote-postgresql"
+_LOAD, _REMOTE, _CALLS = "load-postgresql", "remote-postgresql", "calls-postgresql"
 _KEYS = ("key", "tenant", "serial key")
 _POSTGRESQL = "callboard-postgresql-thread"
 _REAL = "real-thread-postgresql"
@@ -193,12 +194,19 @@ GOALS = (
       for load in INBOXES[:2]),
     *(Goal(f"time from a post to its reply, {load.title}, against DBOS", 1,
            _Against(_LOAD, "load-dbos", f"{load.name} ms"), less=True) for load in REPLIES),
+    *(Goal(f"calls of `{load}`, {MANY} callers, against Restate", goal,
+           _Against(_CALLS, "calls-restate", metric(load, MANY, "rate")))
+      for load, goal in (("plain", 1.5), ("steps", 1), ("entity", 0.8), ("hot", 1), ("child", 0.5), ("fanout", 0.75))),
+    *_count(f"a call of `plain`, {MANY} callers,", f"call plain {MANY}", _CALLS, statements=5, commits=0.5),
+    *_count("a call of `child`, one caller,", "call child 1", _CALLS, statements=70, commits=7),
+    *_count(f"{GATHER.children:,} gathered children", f"call gather {GATHER.children}", _CALLS, commits=60),
 )
 
 
 def table(results: Results) -> str:
-    """Return the goals as a Markdown table, which a run prints at its end."""
-    return markdown_table(["what", "goal", "reached", "", "bare limit", "with fsync each second"], rows(results))
+    """Return the measured goals as a Markdown table, which a run prints at its end."""
+    measured = [row for row in rows(results) if "not measured" not in row]
+    return markdown_table(["what", "goal", "reached", "", "bare limit", "with fsync each second"], measured)
 
 
 def deciding(results: Results) -> frozenset[str]:

@@ -3,7 +3,7 @@
 Nodes are sessions in a Redis without processes: each has one pool of 10 slots for 10 of 100 queues. The leader's round
 is the real one (survey, decision, assign), as fast as it goes; what the nodes do between two rounds (take, finish, as
 many new jobs as went) is not timed. Then the calls that each node makes while nothing happens, by their cost to the
-server. Writes its rows into leader.json; RESULTS.md has them. Last, and only printed: rounds for one job each, as a
+server. Writes its rows into leader.json, for the report. Last, and only printed: rounds for one job each, as a
 cluster with little to do has them.
 """
 

@@ -1,4 +1,4 @@
-"""The text and tables of the production loads in RESULTS.md."""
+"""The text and tables of the production loads in the full report."""
 
 from __future__ import annotations
 

@@ -41,6 +41,8 @@ class LoadTrial(Trial):
                 self._warm_up(offered)
                 for name in (name for name in methods if name in self._contender.measures):
                     for load in (load for load in loads.BY_MEASURE[name] if load.function in offered):
+                        if self._contender.only_loads and load.name not in self._contender.only_loads:
+                            continue
                         self._request("prepare", name=load.function)
                         self._pause.wait(SETTLE_S)
                         methods[name](replace(load, count=max(1, load.count * self._size.single // FULL_SINGLE)))

@@ -96,6 +96,11 @@ def spread(values: list[float], digits: int = 0) -> str:
     return f"{middle:,.{digits}f} ({min(values):,.{digits}f}-{max(values):,.{digits}f})"
 
 
+def digits_for(values: list[float]) -> int:
+    """Return how many decimals show at least two digits of these values."""
+    return sum(min(values, default=0) < bound for bound in (10, 1))
+
+
 def table(head: list[str], rows: list[list[str]]) -> str:
     """A Markdown table."""
     lines = ["| " + " | ".join(head) + " |", "|" + "---|" * len(head)]

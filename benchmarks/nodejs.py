@@ -26,18 +26,18 @@ def program() -> Path:
     return Path(found)
 
 
-def modules() -> Path:
-    """The folder of their packages, made if need be. Raises Unavailable."""
+def modules(pins: Path = PEERS) -> Path:
+    """The folder of the packages that are pinned there, made if need be. Raises Unavailable."""
     from servers.packages import install_once  # noqa: PLC0415 - from tests/, which places.py adds to the path
 
     program()
-    key = hashlib.sha256(b"".join((PEERS / name).read_bytes() for name in _PINS)).hexdigest()[:12]
+    key = hashlib.sha256(b"".join((pins / name).read_bytes() for name in _PINS)).hexdigest()[:12]
     home = venvs.cache() / f"node-{key}"
 
     def install() -> None:
         home.mkdir(parents=True)
         for name in _PINS:
-            shutil.copy(PEERS / name, home)
+            shutil.copy(pins / name, home)
         venvs.run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix", str(home)])
 
     install_once(home, install)
@@ -46,4 +46,9 @@ def modules() -> Path:
 
 def version(package: str) -> str:
     """Of an installed package."""
-    return str(json.loads((modules() / package / "package.json").read_text())["version"])
+    return version_at(modules() / package)
+
+
+def version_at(folder: Path) -> str:
+    """Return the version of the package in a folder."""
+    return str(json.loads((folder / "package.json").read_text())["version"])

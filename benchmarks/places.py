@@ -16,10 +16,16 @@ if TYPE_CHECKING:
 sys.path.append(str(Path(__file__).parent.parent / "tests"))
 import servers
 from answers import Answers
+from servers.folders import DISK, on_disk
+from servers.process import free_port
 
+__all__ = ["DATABASE", "DISK", "KINDS", "Places", "free_port"]
 KINDS = ("redis", "redis-everysec", "sqlite", "postgresql", "mariadb", "mysql")
 """redis syncs each write to the disk before it answers, as docs/stores.md has it; redis-everysec each second."""
 DATABASE = "bench"
+_OPTIONS = {"postgresql": {"settings": {"shared_preload_libraries": "pg_stat_statements",
+                                        "pg_stat_statements.track": "none", "compute_query_id": "off"}}}
+"""Counting statements takes time, so it is off until `start_counters`."""
 
 
 class Places:
@@ -30,7 +36,8 @@ class Places:
         self._servers: dict[str, Any] = {}
         self._versions: dict[str, str] = {}
         self._answers: Answers | None = None
-        self._folder = Path(self._ending.enter_context(tempfile.TemporaryDirectory(prefix="callboard-bench-")))
+        folder = tempfile.TemporaryDirectory(prefix="callboard-bench-", dir=DISK)
+        self._folder = Path(self._ending.enter_context(folder))
 
     def __enter__(self) -> Self:
         return self
@@ -71,14 +78,35 @@ class Places:
         return ways.get(kind, _bytes_redis)(self._server(kind))
 
     def commits(self, kind: str) -> int:
-        """Return the transactions that have written so far on PostgreSQL or MySQL, or Redis's writes to its log."""
-        ways = {"postgresql": _commits_postgresql, "mysql": _commits_mysql, "redis": _commits_redis}
-        return ways[kind](self._server(kind))
+        """Return the transactions that have written so far on a SQL server, or Redis's writes to its log."""
+        ways = {"postgresql": _commits_postgresql, "mysql": _commits_mysql, "mariadb": _commits_mariadb}
+        return ways.get(kind, _commits_redis)(self._server(kind))
+
+    def start_counters(self, kind: str) -> None:
+        """Prepare a fresh place for `counters`, before anybody connects."""
+        if kind == "postgresql":
+            with _postgresql(self._server(kind)) as connection:
+                connection.execute("CREATE EXTENSION IF NOT EXISTS pg_stat_statements")
+                connection.execute("SELECT pg_stat_statements_reset()")
+                for setting in ("compute_query_id = on", "pg_stat_statements.track = top"):
+                    connection.execute(f"ALTER DATABASE {DATABASE} SET {setting}")
+        elif kind == "mariadb":
+            with _mariadb(self._server(kind)) as connection:
+                connection.query("SET GLOBAL innodb_monitor_enable = 'trx_rw_commits'")
+
+    def counters(self, kind: str, url: str) -> dict[str, int]:
+        """Return the commits so far and, except on SQLite, the statements. Redis's include its scripts' commands."""
+        if kind == "sqlite":
+            header = Path(f"{url.removeprefix('sqlite:///')}-shm").read_bytes()
+            return {"commits": int.from_bytes(header[8:12], sys.byteorder)}  # iChange of the WAL's index
+        ways = {"postgresql": _statements_postgresql, "mysql": _statements_mysql, "mariadb": _statements_mysql}
+        return {"commits": self.commits(kind), "statements": ways.get(kind, _statements_redis)(self._server(kind))}
 
     def _server(self, kind: str) -> Any:
         if kind not in self._servers:
             name, _, easy = kind.partition("-")
-            server = getattr(servers, name)(durable=not easy)
+            with on_disk():
+                server = getattr(servers, name)(durable=not easy, **_OPTIONS.get(name, {}))
             self._ending.callback(server.close)
             self._servers[kind] = server.start()
             ask = {"postgresql": _version_postgresql, "mariadb": _version_mariadb, "mysql": _version_mariadb}
@@ -129,10 +157,38 @@ def _commits_redis(server: Any) -> int:
     return int(re.findall(r"syscw: (\d+)", Path(f"/proc/{server.pid}/io").read_text())[0]) - replies
 
 
-def _commits_postgresql(server: Any) -> int:
+def _statements_redis(server: Any) -> int:
+    import redis  # noqa: PLC0415 - as above
+
+    with redis.Redis.from_url(server.url) as client:
+        return int(client.info("stats")["total_commands_processed"])
+
+
+def _postgresql(server: Any) -> Any:
     import psycopg  # noqa: PLC0415 - as above
 
-    with psycopg.connect(server.url) as connection:
+    return psycopg.connect(server.url)
+
+
+def _statements_postgresql(server: Any) -> int:
+    with _postgresql(server) as connection:
+        return int(connection.execute("SELECT sum(calls) FROM pg_stat_statements(false)").fetchone()[0] or 0)
+
+
+def _statements_mysql(server: Any) -> int:
+    with _mariadb(server) as connection, connection.cursor() as cursor:
+        cursor.execute("SHOW GLOBAL STATUS LIKE 'Questions'")
+        return int(cursor.fetchone()[1])
+
+
+def _commits_mariadb(server: Any) -> int:
+    with _mariadb(server) as connection, connection.cursor() as cursor:
+        cursor.execute("SELECT count FROM information_schema.innodb_metrics WHERE name = 'trx_rw_commits'")
+        return int(cursor.fetchone()[0])
+
+
+def _commits_postgresql(server: Any) -> int:
+    with _postgresql(server) as connection:
         return int(connection.execute("SELECT pg_snapshot_xmax(pg_current_snapshot())::text").fetchone()[0])
 
 

@@ -28,7 +28,7 @@ PEERS = Path(__file__).parent / "peers"
 LAUNCH = Path(__file__).parent.parent / "tests" / "servers" / "launch.py"
 END_S = 15.0
 _PREFIXES = ("CALLBOARD_", "CELERY_", "PROCRASTINATE_", "OBAN_", "BENCH_", "RQ_", "QUEUE_", "DRAMATIQ_", "SIDEKIQ_",
-          "TASKIQ_", "DBOS_")
+          "TASKIQ_", "DBOS_", "RESTATE_", "GRANIAN_")
 """Variables of this process that would change a contender's settings."""
 
 
@@ -49,6 +49,8 @@ def environment(contender: Contender, url: str, evidence: Path) -> dict[str, str
 
 def program_of(contender: Contender) -> Path:
     """Return a contender's interpreter, with its packages. Raise Unavailable if it can't be installed."""
+    if contender.python:
+        return contender.python
     if contender.environment == RUBY:
         ruby.version(contender.package)
         return ruby.program()
@@ -84,6 +86,7 @@ class Agent:
         except BrokenPipeError:
             raise Failed(f"{do}: {last_line(self._log)}") from None
         if not select.select([answers], [], [], within_s)[0]:
+            self._process.kill()  # it would not see the end of its input
             raise Failed(f"{do}: no end within {within_s:.0f} s")
         line = answers.readline() if answers else ""
         answer = json.loads(line) if line else {"failed": last_line(self._log)}

@@ -1,15 +1,15 @@
-"""RESULTS.md and its plots, from what a run found."""
+"""The report of a run with --all or --only: every table that the benchmarks have."""
 
 from __future__ import annotations
 
-from textwrap import fill
 from typing import TYPE_CHECKING
 
+import calls
 import loadreport
 import measure
 import plot
 import summary
-from contenders import BY_NAME, CONTENDERS, LOADS, MAIN, MYSQL, Contender
+from contenders import APP, BY_NAME, CALLS, CONTENDERS, LOADS, MAIN, MYSQL, Contender
 from realwork import SHAPES, WAITS
 from works import HTTP, WORKS
 
@@ -25,7 +25,7 @@ PLOTS = (("drain noop", "drain", "Drain of no-op jobs", "jobs/s"), ("bulk push",
          ("idle p50", "latency", "Idle latency, push to start, p50", "ms"),
          ("pss", "memory", "Memory of the workers (PSS)", "MiB"),
          ("cpu sleep 10 ms", "cpu", "CPU of the workers for a job of 10 ms of sleep", "ms"))
-_NOT_MEASURED = "Not measured in this run."
+NOT_MEASURED = "Not measured in this run."
 _RATES = (("drain noop", 0), ("bulk push", 0), ("single push", 0), ("worker cpu", 3), ("server cpu", 3))
 _RATES_HEAD = ["", "drain, jobs/s", "bulk push, jobs/s", "single push, jobs/s", "workers' CPU, s per 1,000",
                "server's CPU, s per 1,000"]
@@ -83,12 +83,18 @@ The leader's and a node's store calls for one job, in rounds of 10 or 20 jobs. A
 longer in a backlog that is ten times as large. The two sizes take turns."""
 SLEEPERS_HEAD = ["store", "sleeping jobs", "idle node with 50, % of a core", "with all", "push to start, all / 50",
                  "`send` to the next line, all / 50"]
-CELERY_HEAD = ["acks_late", "runs on", "tasks/s", "CPU a task, ms", "pushes/s", "CPU a push, ms", "PSS, MiB"]
+APP_HEAD = ["runs on", "tasks/s", "CPU a task, ms", "pushes/s", "CPU a push, ms", "PSS, MiB"]
+APP_COLUMNS = (("app rate", 0), ("app cpu", 2), ("app push", 0), ("app push cpu", 2), ("app pss", 0))
+APP_TEXT = """\
+The same app on Celery's prefork worker and on [a node](../docs/celery.md), each with four processes and no results,
+drains a backlog of empty tasks. One Redis, which syncs each second, is broker or store. CPU includes the server's."""
+CALLS_TEXT = """\
+The callers are tasks of one async program. Each starts a job, waits for its result, checks it, and calls again.
+callboard has one node with 200 `asyncio` slots. Restate has its own server with four partitions, and one Python worker
+on Granian. DBOS runs inside the caller, without a queue, and has no state by key. CPU is that of program, worker and
+server. Statements and commits are counted by the database."""
+_CALL_UNITS = ("calls/s", "p50, ms", "CPU, ms", "statements", "commits")
 _SCRIPTS = (
-    ("celery_broker", "A Celery app on callboard", CELERY_HEAD, """\
-The same app and Celery version on Celery's prefork worker and on [a node](../docs/celery.md), each with four processes
-and its defaults, without results. One Redis, which syncs each second, is broker or store. One process sends 4,000 empty
-tasks, and then the worker drains them. CPU includes the server's."""),
     ("keys", "A limit beside slots", ["store", "20 slots, jobs/s", "a limit of 20, jobs/s", "ratio"], """\
 Two nodes run jobs of 80 ms: in turns on 20 slots, and under a
 [limit key](../docs/limits-reference.md#brief-jobs) that lets 20
@@ -132,16 +138,6 @@ _ABOUT = """\
 - **RSS** counts shared memory in each process, and **PSS** counts it once.
 
 On a machine that others use too, a ratio can differ by a factor of two from one run to the next."""
-_SUMMARY_TEXT = """\
-Medians, rounded; \\* marks a single measurement. The default executor has a process for each slot.
-
-- **The shorter the jobs, the more the queue matters.** For jobs of 100 ms, [most queues are level](#other-work).
-- **Bulk and single pushes differ.** callboard stores jobs that are [pushed together](../docs/jobs.md#bulk-enqueue) in
-  one row. If you push one by one, go by [those figures](#keys-tenants-steps-and-workflows). All other drains follow a
-  bulk push. In the row for single jobs, the other queues count with their best drain of either kind.
-- **Not every queue is in every row.** Keys, steps and child jobs are compared with DBOS, and chains with Celery. Queues
-  for Ruby and Node.js are in the tables below.
-- **Queues promise different things**, which no figure shows: see the [comparison](../docs/comparison.md)."""
 _GROWTH_TEXT = """\
 Does a full store slow the leader down? Medians of assigning 100 jobs in a small store with 1,000 waiting jobs, and in
 one that fills up."""
@@ -161,30 +157,35 @@ queues. [Why there is one leader](../docs/internals/decisions/assigning.md#one-l
 
 def write(results: Results, folder: Path) -> None:
     """Write the page and its plots into a folder."""
-    (folder / "plots").mkdir(parents=True, exist_ok=True)
-    for name, file, title, unit in PLOTS:
-        (folder / "plots" / f"{file}.svg").write_text(plot.dots(title, unit, _plot_rows(results, name)))
+    write_plots(results, folder, PLOTS)
     (folder / "RESULTS.md").write_text(page(results))
+
+
+def write_plots(results: Results, folder: Path, plots: tuple[tuple[str, str, str, str], ...]) -> None:
+    """Write these of PLOTS below a folder."""
+    (folder / "plots").mkdir(parents=True, exist_ok=True)
+    for name, file, title, unit in plots:
+        (folder / "plots" / f"{file}.svg").write_text(plot.dots(title, unit, _plot_rows(results, name)))
 
 
 def page(results: Results) -> str:
     """The page as Markdown."""
-    parts = ["# Results", "", "## At a glance", "", *_origin(results, MAIN), summary.table(results), "",
-             _SUMMARY_TEXT, "", "### Beside DBOS", "", "From the [production loads](#production-loads).",
-             *_origin(results, LOADS), summary.loads_table(results), "",
+    parts = ["# Results", "", "## Wins and losses", "", summary.table(results), "",
              "## Method", "", *_about(results), "", "## No-op jobs", "",
              *[f"![{title}](plots/{file}.svg)" for _, file, title, _ in PLOTS[:2]], ""]
     for place, title in PLACES:
-        parts += [f"### {title}", "", _table(results, place, _RATES_HEAD, _RATES), ""]
+        parts += [f"### {title}", "", table(results, place, _RATES_HEAD, _RATES), ""]
     parts += ["## Idle: push to start, and memory", "", f"![{PLOTS[2][2]}](plots/latency.svg)",
-              f"![{PLOTS[3][2]}](plots/memory.svg)", "", _table(results, "", _IDLE_HEAD, _IDLE), "",
-              "## Other work", "", *_WORK_TEXT.splitlines(), "", _table(results, "", _WORK_HEAD, _WORK), "",
+              f"![{PLOTS[3][2]}](plots/memory.svg)", "", table(results, "", _IDLE_HEAD, _IDLE), "",
+              "## Other work", "", *_WORK_TEXT.splitlines(), "", table(results, "", _WORK_HEAD, _WORK), "",
               "### CPU for each job", "", *_CPU_TEXT.splitlines(), "", f"![{PLOTS[4][2]}](plots/cpu.svg)", "",
-              _table(results, "", _CPU_HEAD, _CPU), "",
-              "### HTTP calls", "", *_HTTP_TEXT.splitlines(), "", _table(results, "", _HTTP_HEAD, _HTTP), "",
-              *_real(results), *_loads(results), *_scripts(results),
-              "## Bytes", "", *_BYTES_TEXT.splitlines(), "", _table(results, "", _BYTES_HEAD, _BYTES), "",
-              *_mysql(results), *_own(results), *_missing(results), *_commands(results),
+              table(results, "", _CPU_HEAD, _CPU), "",
+              "### HTTP calls", "", *_HTTP_TEXT.splitlines(), "", table(results, "", _HTTP_HEAD, _HTTP), "",
+              *_real(results), *_loads(results), *_calls(results), *_scripts(results),
+              "## A Celery app on callboard", "", APP_TEXT, "", *_origin(results, APP),
+              table(results, "", APP_HEAD, APP_COLUMNS, group=APP), "",
+              "## Bytes", "", *_BYTES_TEXT.splitlines(), "", table(results, "", _BYTES_HEAD, _BYTES), "",
+              *_mysql(results), *_own(results), *missing(results), *_commands(results),
               *_parts(results)]
     return "\n".join(parts)
 
@@ -199,17 +200,17 @@ def _origin(results: Results, group: str) -> list[str]:
 def _mysql(results: Results) -> list[str]:
     layouts = ((_RATES_HEAD, _RATES), (_IDLE_HEAD, _IDLE), (_WORK_HEAD, _WORK), (_CPU_HEAD, _CPU), *_REAL_TABLES,
                (_BYTES_HEAD, _BYTES))
-    tables = [table for layout in layouts if (table := _table(results, "", *layout, group=MYSQL)) != _NOT_MEASURED]
-    return ["## MySQL", "", _MYSQL_TEXT, "", *_origin(results, MYSQL), "\n\n".join(tables) or _NOT_MEASURED, ""]
+    tables = [text for layout in layouts if (text := table(results, "", *layout, group=MYSQL)) != NOT_MEASURED]
+    return ["## MySQL", "", _MYSQL_TEXT, "", *_origin(results, MYSQL), "\n\n".join(tables) or NOT_MEASURED, ""]
 
 
 def _real(results: Results) -> list[str]:
     parts = ["## Keys, tenants, steps and workflows", "", *_REAL_TEXT.splitlines(), "", *_origin(results, MAIN)]
     for head, columns in _REAL_TABLES:
-        parts += [_table(results, "", head, columns), ""]
+        parts += [table(results, "", head, columns), ""]
     shapes = [shape for shape in SHAPES if shape.name in {"plain", "tenants", "keys"}]
     parts += ["### The cost of admission", "", _ADMISSION_TEXT, "",
-              _table(results, "", ["jobs/s", *(shape.title for shape in shapes)],
+              table(results, "", ["jobs/s", *(shape.title for shape in shapes)],
                      tuple((f"real {shape.name}", 0) for shape in shapes), baselines=True), ""]
     if results.backlogs:
         parts += ["### Long backlogs", "", *_BACKLOGS_TEXT.splitlines(), "",
@@ -222,20 +223,27 @@ def _loads(results: Results) -> list[str]:
     for title, text, tables in loadreport.SECTIONS:
         parts += [f"### {title}", "", text, ""]
         for columns, unit, name, digits in tables:
-            parts += [_table(results, "", [unit, *(load.title for load in columns)],
+            parts += [table(results, "", [unit, *(load.title for load in columns)],
                              tuple((f"{load.name} {name}", digits) for load in columns), group=LOADS), ""]
     return parts
 
 
 def _scripts(results: Results) -> list[str]:
     return [line for name, title, head, text in _SCRIPTS if (rows := getattr(results, name))
-            for line in (f"## {title}", "", text, "", *_origin(results, name), measure.table(head, rows), "",
-                         *_separate(results, name))]
+            for line in (f"## {title}", "", text, "", measure.table(head, rows), "")]
 
 
-def _separate(results: Results, name: str) -> list[str]:
-    return [fill(f"From a separate run: {results.separate[name]}", 120, break_on_hyphens=False),
-            ""] if name in results.separate else []
+def _calls(results: Results) -> list[str]:
+    children = results.about["size"].get("single", 0)
+    cases = [(f"`{load.name}`, callers: {count}", load, count) for count in calls.CALLERS for load in calls.LOADS]
+    rows = []
+    for title, load, count in [*cases, (f"{children:,} {calls.GATHER.title}", calls.GATHER, children)]:
+        for one in CONTENDERS:
+            cells = [results.of(one.name, calls.metric(load.name, count, unit)) for unit in calls.UNITS]
+            if any(cells):
+                rows.append([title, title_of(one), *(measure.spread(cell, measure.digits_for(cell)) for cell in cells)])
+    return ["## Call and wait", "", CALLS_TEXT, "", *_origin(results, CALLS),
+            measure.table(["load", "", *_CALL_UNITS], rows) if rows else NOT_MEASURED, ""]
 
 
 def _about(results: Results) -> list[str]:
@@ -257,17 +265,22 @@ def _about(results: Results) -> list[str]:
     return text.splitlines()
 
 
-def _table(results: Results, place: str, head: list[str], columns: tuple[tuple[str, int], ...], *,
-           group: str = MAIN, baselines: bool = False) -> str:
+def table(results: Results, place: str, head: list[str], columns: tuple[tuple[str, int], ...], *,
+          group: str = MAIN, baselines: bool = False) -> str:
     """Tabulate the contenders that have one of these values, on one store or, if `place` is empty, on all."""
     rows = []
     for one in CONTENDERS:
         if one.group != group or (one.module in _ADMISSION_BASELINES) != baselines:
             continue
         if (not place or one.place == place) and any(results.of(one.name, name) for name, _ in columns):
-            title = f"**{one.title}**" if one.module.startswith("callboard") else one.title
-            rows.append([title, *(measure.spread(results.of(one.name, name), digits) for name, digits in columns)])
-    return measure.table(head, rows) if rows else _NOT_MEASURED
+            rows.append([title_of(one),
+                         *(measure.spread(results.of(one.name, name), digits) for name, digits in columns)])
+    return measure.table(head, rows) if rows else NOT_MEASURED
+
+
+def title_of(one: Contender) -> str:
+    """Return a contender's title, in bold if it is callboard."""
+    return f"**{one.title}**" if one.title.startswith("callboard") else one.title
 
 
 def _plot_rows(results: Results, name: str) -> list[plot.Row]:
@@ -301,7 +314,8 @@ def _own(results: Results) -> list[str]:
     return parts
 
 
-def _missing(results: Results) -> list[str]:
+def missing(results: Results) -> list[str]:
+    """Return the section on contenders that failed or were left out, if there are any."""
     skipped = {name: "the run was stopped early, or left out its measures" for part in results.parts
                for name in part["names"] if name in BY_NAME and name not in results.values}
     if not (reasons := skipped | results.failures):
@@ -327,6 +341,8 @@ def _commands(results: Results) -> list[str]:
                 title += ": keys, steps and workflows"
             elif one.group == LOADS:
                 title += ": production loads"
+            elif one.group == CALLS:
+                title += ": call and wait"
             titles.setdefault("<br>".join(f"`{command}`" for command in commands), title)
     rows = sorted(([title, command] for command, title in titles.items()), key=lambda row: row[0].lower())
     return ["## The workers' commands", "", measure.table(["", "command"], rows), ""] if rows else []

@@ -31,8 +31,7 @@ class Results:
         keys: the rows of keys.py.
         sleepers: the rows of sleepers.py.
         api: the rows of api.py.
-        celery_broker: the rows of celery_broker.py.
-        separate: by script, the method of figures from outside these parts. A new part replaces them.
+        turns: by contender, how many trials have ended without a failure.
         parts: the commands that these come from: when, at which commit, and whom each has measured.
     """
 
@@ -48,8 +47,7 @@ class Results:
     keys: list[list[str]] = field(default_factory=list)
     sleepers: list[list[str]] = field(default_factory=list)
     api: list[list[str]] = field(default_factory=list)
-    celery_broker: list[list[str]] = field(default_factory=list)
-    separate: dict[str, str] = field(default_factory=dict)
+    turns: dict[str, int] = field(default_factory=dict)
     parts: list[dict[str, Any]] = field(default_factory=list)
 
     def begin(self, about: dict[str, Any], names: list[str]) -> None:
@@ -68,7 +66,7 @@ class Results:
                 raise SystemExit(f"--add: results in the same tables have machine {part['machine']}, this run has "
                                  f"{about['machine']}; measure those too, or choose an empty --output")
         for name in names:
-            for kept in (self.values, self.commands, self.failures, self.separate):
+            for kept in (self.values, self.commands, self.failures, self.turns):
                 kept.pop(name, None)
             self.failures.pop(f"{name}.py", None)
         for name in set(SCRIPTS).intersection(names):
@@ -78,6 +76,15 @@ class Results:
         self.about = {**about, "versions": self.about.get("versions", {}), "servers": self.about.get("servers", {}),
                       "started": self.parts[0]["started"], "load": self.parts[0]["load"],
                       "repetitions": max(about["repetitions"], self.about.get("repetitions", 1))}
+
+    def resume(self, about: dict[str, Any], names: list[str]) -> None:
+        """Begin a part that keeps all values, and takes the missing turns. Exit if the code or the machine differs."""
+        for key in ("commit", "machine", "size", "matrix"):
+            if about[key] != self.about.get(key):
+                raise SystemExit(f"--resume: the results have {key} {self.about.get(key)}, this run has {about[key]}")
+        self.failures.clear()
+        self.about["repetitions"] = max(about["repetitions"], self.about["repetitions"])
+        self.parts.append({**{key: about[key] for key in _OF_A_PART}, "names": names})
 
     def add(self, name: str, values: dict[str, float]) -> None:
         """One trial's."""

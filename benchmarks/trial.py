@@ -113,8 +113,11 @@ class Trial:
             with self._with_agent() as url:  # another place: where jobs have ended, new ones take their room
                 self._weigh(url)
 
+    def _fresh_url(self) -> str:
+        return self._places.fresh(self._contender.place)
+
     def _empty_place(self) -> str:
-        url, self._folder = self._places.fresh(self._contender.place), self._places.folder()
+        url, self._folder = self._fresh_url(), self._places.folder()
         evidence.create(self._folder / "evidence", NUMBERS)
         self._marks, self._next = evidence.marks_of(self._folder / "evidence"), 0
         return url

@@ -63,7 +63,7 @@ def cache() -> Path:
 def versions(python: Path) -> dict[str, str]:
     """Return the installed packages, by name."""
     code = "import importlib.metadata as m; [print(each.name.lower(), each.version) for each in m.distributions()]"
-    return dict(line.split() for line in run([str(python), "-c", code]).splitlines())
+    return dict(line.replace("_", "-").split() for line in run([str(python), "-c", code]).splitlines())
 
 
 def _base(name: str) -> str:

@@ -19,7 +19,7 @@ from pathlib import Path
 from threading import Event
 from typing import TYPE_CHECKING
 
-from measure import cpu_s, percentile, rate, table, tree
+from measure import cpu_s, digits_for, percentile, rate, spread, table, tree
 
 if TYPE_CHECKING:
     from types import ModuleType
@@ -133,6 +133,14 @@ def paired_ratio(this: list[float], other: list[float]) -> tuple[float, float, f
     error = 2 * statistics.stdev(logs) / math.sqrt(len(logs)) if len(logs) > 1 else math.inf
     mean = statistics.mean(logs)
     return math.exp(mean), math.exp(mean - error), math.exp(mean + error)
+
+
+def ratios(this: dict[str, list[float]], other: dict[str, list[float]]) -> str:
+    """Return a table of the measures that both checkouts have, with the ratio of their medians."""
+    rows = [[name, *(spread(values, digits_for(values)) for values in (other[name], this[name])),
+             f"{statistics.median(this[name]) / before:.2f}"]
+            for name in this if name in other and (before := statistics.median(other[name]))]
+    return table(["measure", "other", "this", "this / other"], rows)
 
 
 def main() -> None:

@@ -2,7 +2,7 @@
 
 A contender's module has `WORKER` (its command line), `push(job, arguments)`, `push_many(job, arguments of each)` and
 `later(numbers, delay_s)`, and may have `setup()`, `enter()` and `leave()`; each may be a coroutine function.
-For real work it has those functions of ../realwork.py and ../loads.py that it can offer.
+For real work it has those functions of ../realwork.py, ../loads.py and ../calls.py that it can offer.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import sys
 import time
 from typing import TYPE_CHECKING, Any
 
+import callers
 from evidence import MARKS, mark
 
 if TYPE_CHECKING:
@@ -177,6 +178,10 @@ class Agent:
                 raise ValueError(f"message {at} got the reply {reply!r}")
             times_ms.append((time.perf_counter() - started_s) * 1_000)
         return times_ms[1:-1]
+
+    async def calls(self, function: str, **options: Any) -> dict[str, float]:
+        """Call and wait, from many tasks at once."""
+        return await callers.measure(self._peer, function, **options)
 
     async def setup(self) -> None:
         """Make its tables and the like."""

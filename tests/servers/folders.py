@@ -8,6 +8,7 @@ import secrets
 import shutil
 import tempfile
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
@@ -15,10 +16,21 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 _MEMORY = Path("/dev/shm")  # noqa: S108 - the folder in it has one owner, who is checked
-_DISK = Path("/var/tmp")  # noqa: S108 - as above; /tmp may be small and in memory
+DISK = Path("/var/tmp")  # noqa: S108 - as above; /tmp may be small and in memory
 _ROOMY_BYTES = 8 << 30
-_ROOT = _MEMORY if _MEMORY.is_dir() and shutil.disk_usage(_MEMORY).total >= _ROOMY_BYTES else _DISK
+_ROOT = _MEMORY if _MEMORY.is_dir() and shutil.disk_usage(_MEMORY).total >= _ROOMY_BYTES else DISK
 """In memory where there is much of it: on a disk Consul waits for each of its writes, and needs a quarter more CPU."""
+_on_disk = ContextVar("on_disk", default=False)
+
+
+@contextmanager
+def on_disk() -> Iterator[None]:
+    """Put the servers that the block makes on the disk: in memory, a benchmark's syncs would cost nothing."""
+    token = _on_disk.set(True)
+    try:
+        yield
+    finally:
+        _on_disk.reset(token)
 
 
 class Home:
@@ -29,7 +41,8 @@ class Home:
     """
 
     def __init__(self, account: tuple[int, int]) -> None:
-        with _alone() as base:
+        self._root = DISK if _on_disk.get() else _ROOT
+        with _alone(self._root) as base:
             _sweep(base)
             self.path = base / secrets.token_hex(4)
             self._mark = self.path.with_suffix(".lock")
@@ -43,13 +56,13 @@ class Home:
         shutil.rmtree(self.path, ignore_errors=True)
         self._mark.unlink(missing_ok=True)
         self._held.close()
-        with _alone() as base, suppress(OSError):  # not empty: others' servers run
+        with _alone(self._root) as base, suppress(OSError):  # not empty: others' servers run
             base.rmdir()
 
 
-def _base() -> Path:
+def _base(root: Path) -> Path:
     """The folder of all of this user's."""
-    base = (_ROOT if os.access(_ROOT, os.W_OK) else Path(tempfile.gettempdir())) / f"callboard-servers-{os.getuid()}"
+    base = (root if os.access(root, os.W_OK) else Path(tempfile.gettempdir())) / f"callboard-servers-{os.getuid()}"
     with suppress(FileExistsError):
         base.mkdir(mode=0o711)
     status = base.lstat()
@@ -59,20 +72,20 @@ def _base() -> Path:
 
 
 @contextmanager
-def _alone() -> Iterator[Path]:
+def _alone(root: Path) -> Iterator[Path]:
     """The folder, for one process at a time; it is its own lock, so that no file stays."""
-    base, lock = _locked()
+    base, lock = _locked(root)
     try:
         yield base
     finally:
         os.close(lock)
 
 
-def _locked() -> tuple[Path, int]:
+def _locked(root: Path) -> tuple[Path, int]:
     """The folder and its lock. Who waited for one that was removed meanwhile begins again."""
     while True:
         with suppress(FileNotFoundError):
-            base = _base()
+            base = _base(root)
             lock = os.open(base, os.O_RDONLY | os.O_DIRECTORY)
             fcntl.flock(lock, fcntl.LOCK_EX)
             if os.fstat(lock).st_nlink:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import os
+import runpy
 import shutil
 import signal
 import socket
@@ -14,6 +16,7 @@ from collections import Counter
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from xml.etree import ElementTree as ET
 
 import pytest
@@ -21,8 +24,12 @@ from kit import ROOT
 
 sys.path.append(str(ROOT / "benchmarks"))  # its modules are scripts that lie beside each other
 import answers
+import calls
+import calltrial
 import contenders
 import goals
+import headline
+import headlinereport
 import loadreport
 import loadtrial
 import measure
@@ -37,7 +44,7 @@ import trial
 import venvs
 import works
 from kit import eventually, stands_still
-from peers import evidence
+from peers import callers, evidence
 from results import Results, check_idle, load
 
 PEERS = Path(evidence.__file__).parent
@@ -45,6 +52,9 @@ REAL = {*(f"real {kind}{shape.name}" for shape in realwork.SHAPES for kind in ("
         *(f"real {name}" for name in realwork.WAITS)}
 LOADS = {f"{load.name} {name}" for _, _, tables in loadreport.SECTIONS for columns, _, name, _ in tables
          for load in columns}
+CALLS = {calls.metric(load, count, unit) for load in calls.MEASURES for count in (*calls.CALLERS, 1_000)
+         for unit in calls.UNITS}
+README = (ROOT / "README.md").read_text()
 
 
 def test_evidence_of_several_processes_is_in_one_file(tmp_path):
@@ -106,24 +116,104 @@ def test_peer_far_behind_the_best_decides_no_goal():
 
 
 def test_published_figures_match_the_results():
-    results, readme = load(PEERS.parent / "results.json"), (PEERS.parents[1] / "README.md").read_text()
-    assert (PEERS.parent / "RESULTS.md").read_text() == report.page(results), "run: make bench ARGS=--report"
-    assert summary.table(results, [figure for figure in summary.FIGURES if figure.readme]) in readme
-    assert summary.update_readme(readme, results) == summary.update_readme(readme, Results()) == readme
+    results = load(PEERS.parent / "results.json")
+    assert (PEERS.parent / "RESULTS.md").read_text() == headlinereport.page(results), "run: make bench ARGS=--report"
+    assert summary.update_readme(README, results) == README
 
 
-def test_summary_names_the_best_python_queue_and_marks_single_measurements():
-    results = Results()
-    for name, value in ((goals.THREAD, 1_234), (goals.THREAD, 1_236), ("saq", 20), ("arq", 10), ("sidekiq", 99)):
-        results.add(name, {"drain noop": value, "pss": value})
-    assert r"in bulk, Redis | - | 1,200 | 20\* (SAQ) |" in summary.table(results)
-    assert r"(PSS), Redis | - | 1,200 | 10\* (arq) |" in summary.table(results)
+def test_summary_compares_with_the_best_python_queue_and_computes_the_losses():
+    results = Results(about={"cores": 2})
+    for value in (1_234, 1_236):
+        results.add("callboard-redis-process", {"drain noop": value, "pss": value, "idle p50": 30, "single push": 21})
+    for name, value in (("saq", 20), ("dramatiq", 10), ("bullmq", 99)):
+        results.add(name, dict.fromkeys(("drain noop", "pss", "idle p50", "single push"), value))
+    assert summary.table(results).splitlines()[2:] == [
+        r"| empty jobs/s, pushed in bulk, Redis | 1,200 | 20\* (SAQ) | ahead, 62 x |",
+        r"| single pushes/s, Redis | 21 | 20\* (SAQ) | level |",
+        r"| ms from push to start, Redis | 30 | 10\* (Dramatiq) | **behind, 3 x** |",
+        r"| workers' MiB, Redis | 1,200 | 10\* (Dramatiq) | **behind, 120 x** |"]
+    readme = summary.update_readme(README, results)
+    assert r"| ms from push to start, Redis | 30 | **10\* (Dramatiq)** |" in readme
+    assert "single pushes/s" not in readme
 
 
-def test_new_part_replaces_the_figures_of_a_separate_run():
-    results = Results(api=[["sqlite"]], separate={"api": "once", "keys": "twice"})
-    results.begin(about("one"), ["api"])
-    assert (results.api, results.separate) == ([], {"keys": "twice"})
+@pytest.fixture
+def bench(monkeypatch):
+    """run.py with trials that measure nothing. Those of the contenders in `broken` fail after their values."""
+    main = runpy.run_path(str(PEERS.parent / "run.py"))["main"]
+    state = SimpleNamespace(main=lambda *arguments: main(list(map(str, arguments))), ran=[], broken=set())
+
+    class Instant(trial.Trial):
+        def run(self):
+            state.ran.append(self._contender.name)
+            self.values = {figure.measure: 5.0 for figure in summary.FIGURES}
+            if self._contender.name in state.broken:
+                raise processes.Failed("its worker ended")
+
+    for name, value in {"Trial": Instant, "_TRIALS": {}, "_install": lambda *_: True}.items():
+        monkeypatch.setitem(main.__globals__, name, value)
+    return state
+
+
+@pytest.mark.linux
+def test_run_keeps_its_results_after_a_failure_and_resumes_the_missing_turns(bench, tmp_path):
+    bench.broken = {"calls-restate"}
+    with pytest.raises(SystemExit, match="failed: calls-restate"):
+        bench.main("--output", tmp_path, "--repetitions", 2)
+    assert Counter(bench.ran) == {one.name: 1 if one.name in headline.ONCE else 2 for one in headline.PLAN}
+    assert "| Restate | its worker ended |" in (tmp_path / "RESULTS.md").read_text()
+    bench.ran, bench.broken = [], set()
+    bench.main("--output", tmp_path, "--repetitions", 2, "--resume")
+    assert bench.ran == ["calls-restate"] * 2
+    assert "did not run" not in (tmp_path / "RESULTS.md").read_text()
+    assert len(summary.compare(load(tmp_path / "results.json"))) == len(summary.FIGURES)
+    with pytest.raises(SystemExit, match="the results have size"):
+        bench.main("--output", tmp_path, "--quick", "--resume")
+
+
+@pytest.mark.linux
+def test_no_trial_begins_after_the_time_limit(bench, tmp_path):
+    bench.main("--output", tmp_path, "--limit-s", -1)
+    assert bench.ran == []
+    assert "| Restate | the run was stopped early" in (tmp_path / "RESULTS.md").read_text()
+
+
+@pytest.mark.linux
+def test_another_checkout_takes_turns_with_this_one(bench, tmp_path, capsys):
+    (tmp_path / ".venv/bin").mkdir(parents=True)
+    (tmp_path / ".venv/bin/python").touch()
+    bench.main("--output", tmp_path, "--only", "calls-redis,calls-dbos", "--beside", tmp_path, "--repetitions", 2)
+    assert set(bench.ran[:3]) == set(bench.ran[3:]) == {"calls-redis", f"calls-redis@{tmp_path}", "calls-dbos"}
+    assert "| call plain 64 rate | 5.0 (5.0-5.0) | 5.0 (5.0-5.0) | 1.00 |" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("option", ["--all", "--quick", "--only=rq", "--measures=plain", "--drain-s=3"])
+def test_only_a_plain_run_writes_the_published_figures(option):
+    parse = runpy.run_path(str(PEERS.parent / "run.py"))["parse"]
+    assert parse([]).output == PEERS.parent.resolve() != parse([option]).output
+    with pytest.raises(SystemExit):
+        parse([option, "--output", str(PEERS.parent)])
+
+
+@pytest.mark.parametrize("load", calls.LOADS, ids=lambda load: load.name)
+def test_a_wrong_result_fails_its_load(load):
+    # On one key, 1 is right for either caller, but not for both.
+    peer = SimpleNamespace(**{load.function: lambda _: asyncio.sleep(0, 1 if load.one_key else 2)})
+    with pytest.raises(ValueError, match="wrong result"):
+        asyncio.run(callers.measure(peer, load.function, callers=2, duration_s=0, children=2, one_key=load.one_key))
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_all_calls_are_measured_and_counted_on_a_server_on_the_disk(monkeypatch):
+    monkeypatch.setattr(calls, "MANY", 2)
+    with places.Places() as empty:
+        once = calltrial.CallTrial(contenders.BY_NAME["calls-postgresql"], empty, trial.Size(0.0, 3, 1, 1, 1.0), 0.0)
+        once.run()
+        assert f"\0{places.DISK}/" in Path(f"/proc/{empty.pid('postgresql')}/cmdline").read_text()
+    cases = [("gather", 3), *((load.name, count) for load in calls.LOADS for count in (1, 2))]
+    assert once.values.keys() == {calls.metric(*case, unit) for case in cases for unit in calls.UNITS}
+    assert once.values["call steps 1 statements"] > once.values["call steps 1 commits"] > callers.STEPS
 
 
 @pytest.mark.parametrize(("reached", "word"), [(9.9, "**not met**"), (10.0, "met"), (20.0, "met")])
@@ -136,7 +226,7 @@ def test_more_is_better_unless_a_goal_says_less(reached, word):
 
 def test_each_goal_speaks_of_contenders_that_exist():
     every = {"drain noop": 1.0, "bulk push": 1.0, "single push": 1.0, "idle p50": 1.0, "idle p99": 1.0, "rss": 1.0,
-             "bytes": 1.0, "cpu sleep 10 ms": 1.0, **dict.fromkeys(REAL | LOADS, 1.0)}
+             "bytes": 1.0, "cpu sleep 10 ms": 1.0, **dict.fromkeys(REAL | LOADS | CALLS, 1.0)}
     results = Results()
     for one in contenders.CONTENDERS:
         results.add(one.name, every)
@@ -214,7 +304,7 @@ def test_latency_delays_a_round_trip():
 
 def test_the_places_and_the_scripts_are_all_of_a_run():
     parts = ["@redis", "@redis-everysec", "@sqlite", "@postgresql", "@mariadb,@mysql", "growth,leader,startup",
-             "streams,backlogs,keys,sleepers,api,celery_broker"]
+             "streams,backlogs,keys,sleepers,api", "@restate"]
     assert sorted(name for part in parts for name in contenders.chosen(part)) == sorted(contenders.chosen(""))
     assert contenders.chosen("rq,redis-thread") == [goals.THREAD, "rq"]
 

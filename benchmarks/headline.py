@@ -1,0 +1,32 @@
+"""What a plain `make bench` measures: all that RESULTS.md and the README show."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from contenders import APP, BY_NAME, CONTENDERS, SHORT
+
+LIMIT_S = 840.0
+"""No trial begins that is likely to end later."""
+ENGINES = ("calls-postgresql", "calls-restate", "calls-dbos")
+QUEUES = {
+    "redis": ("callboard-redis-process", "callboard-redis-thread", "dramatiq", "huey-redis", "saq", "celery-prefork",
+              "rq-simple", "bullmq"),
+    "postgresql": ("callboard-postgresql-process", "oban", "procrastinate", "graphile"),
+    "sqlite": ("callboard-sqlite-process", "huey-sqlite"),
+}
+APPS = tuple(one.name for one in CONTENDERS if one.group == APP)
+ONCE = frozenset({"callboard-redis-thread", "saq", "celery-prefork", "rq-simple", "bullmq", "procrastinate",
+                  "graphile"})
+"""Measured in the first turn only: no ratio of rates or times rests on them."""
+_LOADS = {"load": frozenset({"backlog plain", "backlog keys", "backlog steps", "reply asleep"}),
+          "remote": frozenset({"backlog steps"})}
+PLAN = (
+    *(BY_NAME[name] for name in ENGINES),
+    *(replace(BY_NAME[f"{prefix}-{who}"], only_loads=names) for prefix, names in _LOADS.items()
+      for who in ("postgresql", "dbos")),
+    *(replace(BY_NAME[name], measures=SHORT | {"sleep 10 ms"} if place == "redis" else SHORT)
+      for place, names in QUEUES.items() for name in names),
+    *(BY_NAME[name] for name in APPS),
+)
+"""In the order of a turn, so the time limit cuts the last ones first."""
