@@ -1,4 +1,4 @@
-"""The names that store methods and their records had in 1.0. They keep working, because `Client.store` is public."""
+"""The names that store methods and their records had up to 1.1. They keep working, as `Client.store` is public."""
 
 from __future__ import annotations
 

@@ -176,4 +176,4 @@ class StoreClosed(StoreUnavailable):
 def steps_hint(*, has_steps: bool) -> str:
     """Return the end of a QueueFull's message, for a queue that may never empty by itself."""
     return (". It holds workflow steps that wait for others: those of failed workflows count until you retry or forget "
-            "the workflow (`callboard failed`)") * has_steps
+            "the workflow (`callboard failed`)") if has_steps else ""

@@ -345,7 +345,7 @@ def _answer(call: ApiCall, data: bytes) -> Response:
         if (accepted := _send(call, word == "yes", reason)) and not is_awaited:
             return page("Not awaited", f"You answered {word}. {_NOT_WAITING}")
     others = approval_forms(approvals.of_job(call)) if key else ""
-    more = " This is still open:" * bool(others)
+    more = " This is still open:" if others else ""
     if accepted:
         return page("Thank you", f"Your answer is recorded: {word}.{more}", forms=others)
     return page("Already answered", f"{_TOO_LATE} Your answer changed nothing.{more}", forms=others)

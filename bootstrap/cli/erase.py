@@ -63,7 +63,8 @@ def _describe(report: EraseReport, *, dry_run: bool) -> str:
     states = ", ".join(f"{jobs:,} {state}" for state, jobs in report.jobs.items())
     lines = [f"{'would erase' if dry_run else 'erased'} {count(sum(report.jobs.values()), 'job')}"
              + (states and f": {states}")]
-    lines += [f"  {count(report.files, 'file')}"] * bool(report.files)
+    if report.files:
+        lines.append(f"  {count(report.files, 'file')}")
     lines += _listed("  states", report.states) + _listed("  limits and statistics of keys", report.keys)
     lines += _listed("  cron entries (a program that declares them adds them again)", report.schedules)
     if live := sum(jobs for state, jobs in report.jobs.items() if state not in _ENDED):

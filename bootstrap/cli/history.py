@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.cli.output import echo, instant, moment
 from callboard.core.durable.step_views import describe_tokens
 from callboard.core.monitoring.history import describe_entry
-from callboard.core.text.printable import first_line, json_text, printable, printable_lines, span
+from callboard.core.text.printable import first_line, json_text, printable, printable_lines, span, truncated
 from callboard.reads.approvals import summary_of
 from callboard.reads.jobs import shown_value
 
@@ -33,7 +33,7 @@ def echo_history(run: RunView, job: JobRecord, *, traceback: bool) -> None:
     for entry in history.entries:
         when = "at an unknown time" * (entry.state == "done") if entry.at_ms is None else moment(entry.at_ms)
         value = json_text(shown_value(entry.value)) if entry.has_value else ""
-        more = entry.child or (value if len(value) <= _VALUE_MAX else f"{value[:_VALUE_MAX]}…")
+        more = entry.child or truncated(value, _VALUE_MAX)
         more = first_line(entry.error[1], _VALUE_MAX) if entry.error else more
         text = describe_entry(entry, job, instant(entry.until_ms)) + (f": {more}" if more else "")
         echo(printable(f"{when:<24}  {entry.what:<5}  {entry.name}  {text}"))

@@ -14,7 +14,7 @@ from callboard.core.durable.restarts import job_of
 from callboard.core.errors import UsageError
 from callboard.core.monitoring.job_filter import filter_of
 from callboard.core.storage.ids import FLOW_NAME
-from callboard.core.text.printable import printable
+from callboard.core.text.printable import first_names, printable
 from callboard.fakes.read_only_store import Left, unwritten
 from callboard.testing.deploy_check import FATAL, DeployCheck, jobs_to_check
 
@@ -59,10 +59,9 @@ def check(config: Config, app: tuple[str, ...], conditions: Mapping[str, Any], *
 def _echo_report(report: CheckReport, causes: list[Cause]) -> None:
     for cause in causes[:_CAUSES_MAX]:
         verdict, message, site = cause.finding
-        more = len(cause.ids) - _IDS_MAX
         echo(printable(f"{cause.name}: {count(len(cause.ids), 'job')} {_WORDS[verdict]}"))
         echo(printable(f"  {message[:_MESSAGE_MAX]}" + (f" ({site})" if site else "")))
-        echo(printable(f"  {', '.join(cause.ids[:_IDS_MAX])}" + (f" and {more:,} more" if more > 0 else "")))
+        echo(printable(f"  {first_names(cause.ids, _IDS_MAX)}"))
     if len(causes) > _CAUSES_MAX:
         echo(f"and {count(len(causes) - _CAUSES_MAX, 'more cause')} (--json lists all)")
     if not report.jobs:

@@ -84,8 +84,7 @@ def _deletions(client: Client, queue: str | None, key: str | None, given: dict[s
     from callboard.reads.retention import deletions  # noqa: PLC0415 - as above
 
     settings = read_settings(client.store)
-    rule = RetentionRule() if reset else settings.rule(queue, key)
-    rule = rule._replace(**{_FIELDS[name]: value for name, value in given.items()})
+    rule = settings.merged(queue, key, {_FIELDS[name]: value for name, value in given.items()}, reset=reset)
     check_command(SetRetention(queue, key, *rule))
     return list(deletions(client.store, settings, settings.with_rule(queue, key, rule)))
 

@@ -12,7 +12,7 @@ import click
 from callboard.cli.options import client_of
 from callboard.cli.output import count, echo, echo_done, hint, progress
 from callboard.config.sources import Config
-from callboard.core.text.printable import printable
+from callboard.core.text.printable import first_names, printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -88,8 +88,9 @@ def run_on_all(action: BulkAction, conditions: Mapping[str, Any], flags: Mapping
     for message in list(report.refused.values())[:_SHOWN_MAX]:
         hint(printable(message))
     parts = [f"{count(len(report.done), 'job')} {'would be ' * dry_run}{PAST[action]}",
-             *(f"{jobs:,} {reason}" for reason, jobs in Counter(report.skipped.values()).items()),
-             *[f"{len(report.refused):,} refused (--json lists all)"] * bool(report.refused)]
+             *(f"{jobs:,} {reason}" for reason, jobs in Counter(report.skipped.values()).items())]
+    if report.refused:
+        parts.append(f"{len(report.refused):,} refused (--json lists all)")
     echo_done("; ".join(parts), {"done": report.done, "skipped": report.skipped, "refused": report.refused,
                                  **plan_dict(report, dry_run=dry_run)}, as_json=as_json)
     return int(bool(report.refused))
@@ -117,5 +118,4 @@ def confirm(action: BulkAction, preview: BulkReport, *, dry_run: bool, yes: bool
 
 def _names(steps: Mapping[str, int], jobs: int) -> str:
     names = [name if number == jobs else f"{name} ({count(number, 'job')})" for name, number in steps.items()]
-    more = len(names) - _SHOWN_MAX
-    return (", ".join(names[:_SHOWN_MAX]) or "no step") + f" and {more:,} more" * (more > 0)
+    return first_names(names, _SHOWN_MAX) or "no step"

@@ -17,7 +17,7 @@ from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.messages import RetryAllFailed
 from callboard.core.monitoring.attention import most_telling
 from callboard.core.monitoring.forecast import RECENT_MINUTES
-from callboard.core.text.printable import printable
+from callboard.core.text.printable import fitted, printable
 from callboard.status import blocked_queues, stuck_of
 from callboard.web.snapshot import Kept, read_snapshot
 from callboard.web.upcoming import MINUTE_MS, details, outlook, under, waiting_text
@@ -64,10 +64,10 @@ def screen(snapshot: Snapshot, place: Place, message: str) -> Text:
     """Render the whole screen. `message` is the last command's outcome, or a question."""
     first = printable(snapshot.status.summary)
     second = printable(under(snapshot.status) + details(snapshot, lambda minutes: _at(snapshot, minutes)))
-    head: Text = [("class:head", f"{_cut(first, place.columns)}\n"),
-                  ("class:dim", f"{_cut(second, place.columns)}\n")]
+    head: Text = [("class:head", f"{fitted(first, place.columns)}\n"),
+                  ("class:dim", f"{fitted(second, place.columns)}\n")]
     problems = _problems(snapshot, place.rows // 5)
-    head += [("class:want", f"{_cut(printable(problem), place.columns)}\n") for problem in problems]
+    head += [("class:want", f"{fitted(printable(problem), place.columns)}\n") for problem in problems]
     room = max(1, place.rows - len(head) - 4)
     held = blocked_queues(snapshot.status)
     lines = [_row(snapshot, queue, held.get(queue.queue), place) for queue in _window(snapshot, place.chosen, room)]
@@ -76,7 +76,7 @@ def screen(snapshot: Snapshot, place: Place, message: str) -> Text:
     for style, line in lines:
         text.append((style, f"{line}\n"))
     text += [("", "\n" * max(1, room - len(lines) + 1)), ("class:said" if message else "class:dim",
-                                                          _cut(printable(message) or KEYS, place.columns))]
+                                                          fitted(printable(message) or KEYS, place.columns))]
     return text
 
 
@@ -115,10 +115,10 @@ def _row(snapshot: Snapshot, queue: QueueView, held: Stuck | None, place: Place)
 def _line(name: str, ready: str, wait: str, running: str, rate: str, chart: str, coming: str, columns: int) -> str:
     wide = _chart_width(columns)
     numbers = (f"{number:>{width}}" for number, width in zip((ready, wait, running, rate), _NUMBERS, strict=True))
-    cells = [f"{_cut(name, _NAME):{_NAME}}", *numbers]
+    cells = [f"{fitted(name, _NAME):{_NAME}}", *numbers]
     if wide:
-        cells.append(f"{_cut(chart, wide):{wide}}")
-    return _cut(f"{' '.join(cells)} {coming}", columns).ljust(columns)
+        cells.append(f"{fitted(chart, wide):{wide}}")
+    return fitted(f"{' '.join(cells)} {coming}", columns).ljust(columns)
 
 
 def _chart_width(columns: int) -> int:
@@ -138,10 +138,6 @@ def _at(snapshot: Snapshot, minutes: float | None) -> str:
     if minutes is None:
         return ""
     return datetime.fromtimestamp((snapshot.now_ms + minutes * MINUTE_MS) / 1000).astimezone().strftime("%H:%M")
-
-
-def _cut(text: str, width: int) -> str:
-    return text if len(text) <= width else f"{text[: max(0, width - 1)]}…"
 
 
 class Top:

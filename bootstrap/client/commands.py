@@ -267,8 +267,7 @@ class ClientCommands(ClientNodes):
                 "state": state}
         given: dict[str, Any] = {"completed_max": completed_max, "failed_max": failed_max,
                                  **{f"{name}_s": seconds(age, name) for name, age in ages.items() if age is not None}}
-        rule = RetentionRule() if reset else read_settings(self.store).rule(queue, key)
-        rule = rule._replace(**{name: value for name, value in given.items() if value is not None})
+        rule = read_settings(self.store).merged(queue, key, given, reset=reset)
         self.order(SetRetention(queue, key, *rule))
         if old := [view.info.node for view in self.store.sessions() if view.info.version.startswith(("0.", "1.0."))]:
             warnings.warn(f"node {old[0]} is older than 1.1.0: while it leads, it prunes by the default retention, "

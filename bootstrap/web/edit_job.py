@@ -20,7 +20,7 @@ from callboard.core.monitoring.changes import Changed, record
 from callboard.core.registry import registry
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage.ids import is_member
-from callboard.core.text.printable import json_text
+from callboard.core.text.printable import json_text, truncated
 from callboard.reads.workflows import is_flow
 from callboard.web.access import Role
 from callboard.web.commands import Ask, Command, bring, field
@@ -88,7 +88,7 @@ def arguments_of(context: PageContext, job: JobRecord) -> list[Argument]:
             found.append(Argument(name, text, _FIELD + name, kind))
         else:
             text = value_text(value, CALL_MAX + 1)
-            found.append(Argument(name, text if len(text) <= CALL_MAX else f"{text[:CALL_MAX]}…", "", kind))
+            found.append(Argument(name, truncated(text, CALL_MAX), "", kind))
     return found
 
 

@@ -8,6 +8,7 @@ import math
 import re
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.core.storage.job_states import in_parts
 from callboard.core.text.printable import json_text, storable
 from callboard.reads.jobs import records_by_id, shown_body, shown_result, shown_value, view_of
 from callboard.web.redaction import HIDDEN
@@ -47,8 +48,7 @@ def export(context: PageContext, kind: str) -> Iterator[str]:
 
 
 def _read(context: PageContext, ids: Sequence[str]) -> Iterator[dict[str, Any]]:
-    for at in range(0, len(ids), _SLICE):
-        part = ids[at : at + _SLICE]
+    for part in in_parts(ids, _SLICE):
         records = records_by_id(context.client.store, part)
         yield from (_row(context, records[job_id]) for job_id in part if job_id in records)
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from markupsafe import Markup, escape
 
+from callboard.core.text.printable import fitted
 from callboard.web.charts import number
 
 if TYPE_CHECKING:
@@ -184,12 +185,8 @@ def _box(name: str, step: Step, corner: tuple[float, float]) -> str:
     return (f'<a href="{escape(step.href)}" class="step {f"{step.state} {step.mark}".strip()}">'
             f'<title>{escape(name)}: {escape(step.text + after)}</title>'
             f'<rect x="{number(x)}" y="{number(y)}" width="{BOX}" height="{HIGH}" rx="4"/>{done}'
-            f'<text class="name" x="{number(x + 10)}" y="{number(y + 18)}">{escape(_cut(name, _NAME))}</text>'
-            f'<text x="{number(x + 10)}" y="{number(y + 34)}">{escape(_cut(step.text, _WORDS))}</text></a>')
-
-
-def _cut(text: str, most: int) -> str:
-    return text if len(text) <= most else f"{text[: most - 1]}…"
+            f'<text class="name" x="{number(x + 10)}" y="{number(y + 18)}">{escape(fitted(name, _NAME))}</text>'
+            f'<text x="{number(x + 10)}" y="{number(y + 34)}">{escape(fitted(step.text, _WORDS))}</text></a>')
 
 
 def frontier(steps: Sequence[tuple[Step, float, float]], height: float) -> tuple[str, float]:

@@ -26,7 +26,7 @@ from callboard.core.scheduling.debounce import find_job
 from callboard.core.scheduling.replacements import with_key
 from callboard.core.storage.history import has_slept
 from callboard.core.storage.ids import flow_of, is_member
-from callboard.core.text.printable import span
+from callboard.core.text.printable import span, truncated
 from callboard.reads.inboxes import read_inbox
 from callboard.reads.jobs import option_texts, progress_text, shown_body, shown_result, view_of
 from callboard.reads.sleepers import sleeper_of
@@ -202,7 +202,7 @@ def _arguments(context: PageContext, record: JobRecord) -> list[tuple[str, str]]
     texts = [(name, value_text(value, ARGUMENTS_MAX + 1)) for name, value in islice(arguments.items(), ENTRIES_MAX)]
     most = max(CALL_MAX, ARGUMENTS_MAX // max(1, sum(len(text) > CALL_MAX for _, text in texts)))
     left_out = [("…", f"{len(arguments) - len(texts):,} more")] if len(arguments) > len(texts) else []
-    return [*((name, text if len(text) <= most else f"{text[:most]}…") for name, text in texts), *left_out]
+    return [*((name, truncated(text, most)) for name, text in texts), *left_out]
 
 
 def _published(context: PageContext, job_id: str) -> tuple[list[tuple[str, str]], str]:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.body import read_body
 from callboard.core.codec import is_deep
 from callboard.core.errors import CodecError, Unsealed
-from callboard.core.text.printable import json_text
+from callboard.core.text.printable import json_text, truncated
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -49,8 +49,7 @@ def arguments_text(arguments: Mapping[str, Any], limit: int = CALL_MAX) -> str:
         room -= len(parts[-1])
         if room <= 0:
             break
-    text = ", ".join(parts)
-    return text if len(text) <= limit else f"{text[:limit]}…"
+    return truncated(", ".join(parts), limit)
 
 
 def line_of(record: JobRecord, remark: str = "", limit: int = CALL_MAX) -> Line:

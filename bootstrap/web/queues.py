@@ -66,7 +66,7 @@ def listed(context: PageContext) -> dict[str, Any]:
     stuck = {one.queue for one in stuck_of(context.now.status)}
     found = [one for one in queues if typed.lower() in one.queue.lower() and (one.queue in stuck or not only_stuck)]
     found.sort(key=lambda one: one.queue.lower() != typed.lower())
-    which = f" with “{typed}” in the name" * bool(typed) + " needing attention" * only_stuck
+    which = (f" with “{typed}” in the name" if typed else "") + (" needing attention" if only_stuck else "")
     number = f"{len(found):,} of {len(queues):,}" if which else f"{len(queues):,}"
     return {"typed": typed, "only_stuck": only_stuck, "more": len(found) - ROWS_MAX,
             "sentence": f"{number} queue{'s' * (len(queues) != 1)}{which}.",
@@ -218,7 +218,7 @@ def _held(context: PageContext, queue: QueueView) -> list[Held]:
         ("of workflows", to.page("workflows"))]
     kinds: tuple[tuple[Wait, str, list[tuple[str, str]]], ...] = (
         (waits.slot, "a slot", []), (waits.limit, "the limit of" if keys else "their turn", keys),
-        (waits.step, "other steps" + ", some for" * bool(waits.failed_flow), flows))
+        (waits.step, "other steps, some for" if waits.failed_flow else "other steps", flows))
     return [Held(f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}",
                  context.now.age(wait.since_ms), links) for wait, what, links in kinds if wait.jobs and queue.apart]
 

@@ -105,7 +105,7 @@ def _bulk(context: PageContext, fields: Mapping[str, str]) -> Bulk:
 def _ask(fields: Mapping[str, str]) -> Ask:
     action, step = _action(fields), _step(fields)
     jobs = 0 if fields.get("job") else len(field(fields, "id").split())
-    label = action.capitalize() + f" {jobs:,} job{'s' * (jobs != 1)}" * bool(jobs)
+    label = action.capitalize() + (f" {jobs:,} job{'s' * (jobs != 1)}" if jobs else "")
     start = f" from “{step}”" if step and action != "cancel" else ""
     return Ask(PAGE, label, f"{label}{'' if jobs else ' job ' + field(fields, 'job')}{start}?",
                {name: fields[name] for name in _FIELDS if fields.get(name)}, str(jobs) if jobs > 1 else "",

@@ -12,7 +12,7 @@ from callboard.core.durable.streams import Cursor
 from callboard.core.errors import CodecError, StreamReset
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ByIds
-from callboard.core.text.printable import printable, printable_lines, running_text
+from callboard.core.text.printable import printable, printable_lines, running_text, truncated
 from callboard.web.job_texts import value_text
 
 if TYPE_CHECKING:
@@ -78,7 +78,7 @@ class _Tail:
         text = running_text(piece.value)
         if is_line := text is None:
             text = value_text(piece.value, _VALUE_MAX + 1)
-            text = text if len(text) <= _VALUE_MAX else f"{text[:_VALUE_MAX]}…"
+            text = truncated(text, _VALUE_MAX)
         if text:
             self._parts.append(_Part(piece.step, text, is_line))
             self._length += len(text)

@@ -130,7 +130,7 @@ def _apart(snapshot: Snapshot, at: Callable[[float], str]) -> str:
     age = snapshot.age(long_step_since_ms(snapshot.status, snapshot.now_ms))
     longest = f"; the longest has waited {age}" if age else ""
     text = ""
-    for waits, what in (([one.waits.limit for one in keyed], Waits(keys=keys).limits + f"; {stop}" * bool(stop)),
+    for waits, what in (([one.waits.limit for one in keyed], Waits(keys=keys).limits + (f"; {stop}" if stop else "")),
                         ([one.waits.step for one in queues], f"other steps{failed}{longest}")):
         if jobs := sum(one.jobs for one in waits):
             more = " or more" * any(one.at_least for one in waits)

@@ -144,7 +144,9 @@ def _bars(step: HistoryStep, job_end_ms: int, now_ms: int) -> list[tuple[Span, s
     bars = [(Span(one.started_ms, one.finished_ms, is_work=True), "lost" if one.kind == CANCELLED else "bad")
             for one in view.errors[-ROWS_MAX:] if one.started_ms and one.finished_ms]
     pauses = [(Span(first.start_ms, end_ms, is_work=False), "waits") for first, _ in bars[:1]]
-    return [*pauses, *bars, *[(Span(start_ms, end_ms, is_work=True), "ran")] * (not _has_raised(step))]
+    if not _has_raised(step):
+        bars.append((Span(start_ms, end_ms, is_work=True), "ran"))
+    return [*pauses, *bars]
 
 
 def _has_raised(step: HistoryStep) -> bool:

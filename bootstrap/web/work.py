@@ -21,7 +21,7 @@ from callboard.core.monitoring.minutes import OTHERS
 from callboard.core.monitoring.rollups import HOUR, KeyUse
 from callboard.core.monitoring.runs import Runs
 from callboard.core.records import KeyLimit
-from callboard.core.text.printable import printable, span
+from callboard.core.text.printable import first_names, printable, span
 from callboard.reads.key_usage import key_uses, one_key
 from callboard.web import charts, key_commands
 from callboard.web.page_context import period_of
@@ -165,18 +165,14 @@ def _of(period: Period, most: int) -> JobTypes:
     types = job_types_of(period)
     shown = [one for at, one in enumerate(types) if at < most or one.verdict.worse or one.name == OTHERS]
     now, before = ([(step, step.by_name()) for step in steps] for steps in (period.steps, period.before))
-    lines = [Line(one, _queues(one.queues), percent(one.share) if one.share else "", figure(one.a_minute),
+    lines = [Line(one, first_names(one.queues, _QUEUES_SHOWN), percent(one.share) if one.share else "",
+                  figure(one.a_minute),
                   quicker_than(one.runs), _failed(one.runs), _strip(one.name, now, before, period.scale.before))
              for one in shown]
     remarks = [*period.left_out, *(WHAT_OTHERS_ARE for one in shown if one.name == OTHERS)]
     if types and not period.total_before.minutes:
         remarks.append(f"Nothing is known of {period.scale.before}, so nothing is compared.")
     return JobTypes(period, headline_of(types), lines, len(types) - len(shown), remarks)
-
-
-def _queues(queues: Sequence[str]) -> str:
-    more = len(queues) - _QUEUES_SHOWN
-    return ", ".join(queues[:_QUEUES_SHOWN]) + (f" and {more:,} more" if more > 0 else "")
 
 
 def _failed(runs: Runs) -> str:

@@ -177,9 +177,11 @@ class Inbox:
         return Put(INBOX, entry_id, None if fields is None else encode(list(fields)), self.inbox_id)
 
     def _put_head(self, head: Head) -> list[Put | Drop]:
+        if not self.is_of_key:
+            return [self.put(self.inbox_id, head)]
         listed = Put(INBOX, BY_QUEUE + self.inbox_id, head.key_spec, BY_QUEUE + spec_of(head.key_spec).queue,
                      int(_digest(self.inbox_id)[:12], 16))
-        return [self.put(self.inbox_id, head), *[listed] * self.is_of_key]
+        return [self.put(self.inbox_id, head), listed]
 
     def lock(self) -> Change:
         """Return a change that locks the head and all shards in the senders' order, and holds if there are none."""

@@ -308,7 +308,8 @@ class StreamReplay:
                 result += self._drop_expected()
             if isinstance(item, Entry):
                 result.append(item)
-                self._entries += [item] * bool(self.expected)
+                if self.expected:
+                    self._entries.append(item)
         return result
 
     @property

@@ -12,7 +12,7 @@ from callboard.core.errors import CodecError, Unsealed
 from callboard.core.execution.usage import Usage, merged, usage_in
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ABSENT, ByIds, Change, Expect, Put
-from callboard.core.text.printable import storable
+from callboard.core.text.printable import storable, truncated
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -69,7 +69,7 @@ def line_of(at_ms: int, attempt: int, event: str, fields: Mapping[str, object]) 
     """Convert a worker process's event to a size-limited line, or return None if it is not output."""
     text, dropped = fields.get("line"), fields.get("lines")
     if event == "job.output" and isinstance(text, str):
-        cut = text if len(text) <= LINE_MAX else f"{text[:LINE_MAX]}…"
+        cut = truncated(text, LINE_MAX)
         return Line(at_ms, attempt, "stderr" if fields.get("stream") == "stderr" else "stdout", storable(cut))
     if event == "job.output_dropped" and isinstance(dropped, int):
         return Line(at_ms, attempt, DROPPED, f"{dropped:,} line{'s' * (dropped != 1)} came too fast to be kept")

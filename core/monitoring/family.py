@@ -98,8 +98,8 @@ def repeats_failure(job: JobRecord) -> bool:
 def describe_progress(child: ChildView, *, with_message: bool = False) -> str:
     """Return how far a child is, such as `12 of 80 jobs done`; empty if that is not known."""
     if child.jobs > 1:
-        return f"{child.done:,} of {child.jobs:,} jobs done" + f", {child.failed:,} did not complete" * bool(
-            child.failed)
+        failed = f", {child.failed:,} did not complete" if child.failed else ""
+        return f"{child.done:,} of {child.jobs:,} jobs done{failed}"
     fraction, message = child.progress or (None, "")
     return f"{'' if fraction is None else f'{fraction:.0%}'} {message * with_message}".strip()
 
@@ -112,7 +112,8 @@ def describe_remedy(job_id: str, remedy: Remedy, *, hints: bool = True) -> str:
             retry = f"job {remedy.successor} has replaced it"
         return f"it was refused, so nothing is undone yet: {retry}; `callboard cancel {shlex.quote(job_id)}` undoes it"
     if remedy.successor:
-        return f"job {remedy.successor} has replaced it" + ", and compensations have begun" * bool(remedy.compensated)
+        begun = ", and compensations have begun" if remedy.compensated else ""
+        return f"job {remedy.successor} has replaced it{begun}"
     if remedy.compensated:
         whose = "its compensations" if remedy.compensated == job_id else f"compensations of job {remedy.compensated}"
         shows = f"; `callboard job {shlex.quote(remedy.undo)}` shows them" if hints and remedy.undo else ""
@@ -120,4 +121,5 @@ def describe_remedy(job_id: str, remedy: Remedy, *, hints: bool = True) -> str:
     command = f"`callboard failed retry {remedy.retry.id}`"
     if remedy.retry.id != job_id:
         return f"job {remedy.retry.id} failed with it" + f"; {command} retries both" * hints
-    return f"{command} makes it ready again" + f", and job {remedy.cause}, which failed first" * bool(remedy.cause)
+    cause = f", and job {remedy.cause}, which failed first" if remedy.cause else ""
+    return f"{command} makes it ready again{cause}"

@@ -20,7 +20,7 @@ from callboard.core.records import JobState, SessionId, Survey, UnroutableGroup,
 from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import FLOW_NAME, flow_of
 from callboard.core.storage.wait_lists import is_unfinished_fork
-from callboard.core.text.printable import first_line, span
+from callboard.core.text.printable import first_line, first_names, span
 from callboard.core.workflows.wait_reason import describe_waiting
 
 if TYPE_CHECKING:
@@ -285,8 +285,9 @@ def _unserved(job: JobRecord, around: WaitContext) -> Reason | None:
     served = sorted({share.queue for view in around.sessions for pool in view.pools for share in pool.report.queues})
     if job.queue in served:
         return None
-    return Reason("queue_not_served", f"no node serves queue {job.queue} (served: {_list(served) or 'none'}); start "
-                                      f"one with `{queue_flag(job.queue)}`")
+    return Reason("queue_not_served",
+                  f"no node serves queue {job.queue} (served: {first_names(served, _NAMES_MAX) or 'none'}); start "
+                  f"one with `{queue_flag(job.queue)}`")
 
 
 def _no_leader(_job: JobRecord, around: WaitContext) -> Reason | None:
@@ -413,12 +414,7 @@ def _because(job: JobRecord) -> str:
 
 
 def _nodes(views: list[SessionView]) -> str:
-    return _list([view.info.node for view in views])
-
-
-def _list(names: list[str]) -> str:
-    more = len(names) - _NAMES_MAX
-    return ", ".join(names[:_NAMES_MAX]) + (f" and {more:,} more" if more > 0 else "")
+    return first_names([view.info.node for view in views], _NAMES_MAX)
 
 
 def _ago(then_ms: int | None, around: WaitContext) -> str:

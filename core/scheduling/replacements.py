@@ -110,7 +110,7 @@ def _replacement_in(entry: KvEntry) -> Replacement:
                 return Replacement(key, successor)
             case _:
                 pass
-    return Replacement("", "(unreadable)" * bool(entry.position))
+    return Replacement("", "(unreadable)" if entry.position else "")
 
 
 def successors_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, str]:

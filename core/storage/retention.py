@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.checks import DELAY_MAX_S, seconds, whole
 from callboard.core.errors import InvalidArgument
@@ -93,6 +93,11 @@ class RetentionSettings(NamedTuple):
     def rule(self, queue: str | None = None, key: str | None = None) -> RetentionRule:
         """Return what is set for exactly this queue, this key, or the store."""
         return (self.keys.get(key) if key else self.queues.get(queue or STORE)) or RetentionRule()
+
+    def merged(self, queue: str | None, key: str | None, given: Mapping[str, Any], *, reset: bool) -> RetentionRule:
+        """Return `rule` with the given values that are not None. With `reset`, it has only those."""
+        rule = RetentionRule() if reset else self.rule(queue, key)
+        return rule._replace(**{name: value for name, value in given.items() if value is not None})
 
     def with_rule(self, queue: str | None, key: str | None, rule: RetentionRule) -> RetentionSettings:
         """Return the settings with the rule of this queue, this key or the store replaced. An empty one is removed."""

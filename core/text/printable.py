@@ -5,7 +5,10 @@ from __future__ import annotations
 import json
 import math
 import re
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 _PAST_ASCII: Final = re.compile("[\x7f-\U0010ffff]")
 
@@ -61,6 +64,22 @@ def quoted(value: object) -> str:
     except Exception:  # noqa: BLE001 - a RecursionError or a broken __str__ must not hide the error being reported
         text = object.__repr__(value)
     return repr(text[:60])
+
+
+def truncated(text: str, limit: int) -> str:
+    """Return up to `limit` characters, and an ellipsis after them if there are more."""
+    return text if len(text) <= limit else f"{text[:limit]}…"
+
+
+def fitted(text: str, width: int) -> str:
+    """Truncate a text so that it fits `width` together with its ellipsis."""
+    return text if len(text) <= width else truncated(text, max(0, width - 1))
+
+
+def first_names(names: Sequence[str], limit: int) -> str:
+    """List the first names and count the others, as in `a, b and 3 more`."""
+    more = len(names) - limit
+    return ", ".join(names[:limit]) + (f" and {more:,} more" if more > 0 else "")
 
 
 def first_line(text: str, limit: int) -> str:

@@ -11,9 +11,9 @@ from callboard.backends.store.redis.store import RedisStore
 from callboard.backends.store.sql.store import SqlStore
 from callboard.core.errors import QueueError
 from callboard.core.former_names import METHODS
-from callboard.core.kv.values import ByIds, Change, Put
+from callboard.core.kv.values import ByIds, Change, InList, KvEntry, Put
 from callboard.core.lifecycle import Event
-from callboard.core.records import Plan
+from callboard.core.records import LimitedRow, Plan, Waiter
 from callboard.core.storage.payload_keys import PayloadKeys
 from callboard.fakes.read_only_store import Left, unwritten
 
@@ -50,3 +50,11 @@ def test_records_accept_former_keywords():
     assert (Event.LET_IN, Event.STAND_BACK) == (Event.ADMIT, Event.REQUEUE)
     with pytest.raises(TypeError, match="multiple values"):
         Change(hears=[1], acks=[2])
+
+
+def test_lists_positions_and_key_specs_keep_the_field_names_of_1_1():
+    assert Put("kind", "a", b"", line="due", place=3)._replace(place=4) == Put("kind", "a", b"", "due", 4)
+    assert InList("kind", line="due").list_name == "due"
+    entry = KvEntry("a", 1, "due", 3, b"")
+    assert (entry.line, entry.place) == ("due", 3)
+    assert LimitedRow("a", "due", 3, about=b"keys").about == Waiter("a", "q", 3, 0, b"keys").gate == b"keys"

@@ -8,14 +8,15 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 from math import isfinite
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from callboard.core.errors import InvalidArgument
 from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
+Text = TypeVar("Text", bound=str)
 _PLAIN: Final = re.compile(r"[A-Za-z0-9_.:@/+\- ]{0,255}\Z")
 _VALUE: Final = re.compile(r"\?(\d*)")
 _INT_MIN: Final = -(1 << 63)
@@ -134,15 +135,18 @@ class Statement:
 
 def _chunks(texts: Sequence[str], glue: str, max_chars: int) -> list[str]:
     """Join texts into as few chunks as `max_chars` allows."""
-    found: list[str] = []
+    return [glue.join(part) for part in parts_within(texts, max_chars, len(glue))]
+
+
+def parts_within(texts: Sequence[Text], max_chars: int, glue_chars: int = 0) -> Iterator[Sequence[Text]]:
+    """Split texts into as few parts as `max_chars` allows."""
     begin = chars = 0
     for position, text in enumerate(texts):
         if chars and chars + len(text) > max_chars:
-            found.append(glue.join(texts[begin:position]))
+            yield texts[begin:position]
             begin, chars = position, 0
-        chars += len(text) + len(glue)
-    found.append(glue.join(texts[begin:]))
-    return found
+        chars += len(text) + glue_chars
+    yield texts[begin:]
 
 
 def joined(texts: Sequence[str], max_chars: int) -> list[str]:

@@ -66,30 +66,30 @@ def prepare(address: MariadbAddress, wait_s: float, prefix: str = PREFIX) -> Ser
         SchemaTooNew: A newer callboard migrated the tables.
         StoreError: The tables are not callboard's, or this user may not create them.
     """
-    try:
-        with closing(connect(address)) as raw:
-            server = _inspect(raw, address.name)
-            if not has_tables(address.name, versions_at(raw, address.name, prefix)):
-                _create(address, wait_s, prefix)
-            return server
-    except (MySQLError, OSError) as error:
-        raise translate(error, address.name) from error
+    with _connected(address) as raw:
+        server = _inspect(raw, address.name)
+        if not has_tables(address.name, versions_at(raw, address.name, prefix)):
+            _create(address, wait_s, prefix)
+        return server
 
 
 def version(address: MariadbAddress, prefix: str = PREFIX) -> Versions:
     """Read the database's schema versions. Arguments as for `prepare`."""
-    try:
-        with closing(connect(address)) as raw:
-            return versions_at(raw, address.name, prefix)
-    except (MySQLError, OSError) as error:
-        raise translate(error, address.name) from error
+    with _connected(address) as raw:
+        return versions_at(raw, address.name, prefix)
 
 
 def flavor_at(address: MariadbAddress) -> Flavor:
     """Return the kind of server at an address. Raises StoreUnavailable."""
+    with _connected(address) as raw:
+        return raw.flavor
+
+
+@contextmanager
+def _connected(address: MariadbAddress) -> Generator[Raw]:
     try:
         with closing(connect(address)) as raw:
-            return raw.flavor
+            yield raw
     except (MySQLError, OSError) as error:
         raise translate(error, address.name) from error
 
