@@ -16,19 +16,20 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
-from weakref import WeakKeyDictionary
 
 from callboard.backends.forks import renew_in_children
+from callboard.backends.handoff import PerStore
 from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.core.ports import JobStore
 
 T = TypeVar("T")
 FEW: Final = 8
 """The normal number of threads, equal to a store's number of connections."""
+FOR_PUSHES: Final = 32
+"""The number of threads for pushes that hold one while they wait for a shared write."""
 MORE: Final = 56
 STALL_S: Final = 1.0
 """Seconds without a finished call after which more threads are added."""
@@ -50,14 +51,14 @@ class _Call(NamedTuple):
 class StoreThreads:
     """One store's threads, for any number of event loops. They end with this object, and restart after a fork."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, threads: int | None = None) -> None:
         """Create the pools without starting threads. `name` is the store's, for messages."""
-        self._name = name
+        self._name, self._threads = name, threads or FEW
         self._begin()
         renew_in_children(self)
 
     def _begin(self) -> None:
-        self._few = ThreadPoolExecutor(FEW, "callboard-store")
+        self._few = ThreadPoolExecutor(self._threads, "callboard-store")
         self._more = ThreadPoolExecutor(MORE + 1, "callboard-store-more")  # one watches
         self._unqueued = ThreadPoolExecutor(sys.maxsize, "callboard-store-caller")
         self._waiting: deque[_Call] = deque()
@@ -83,7 +84,7 @@ class StoreThreads:
         self._waiting.append(call)
         try:
             self._few.submit(self._do_next)
-            if not self._watched and len(self._waiting) + self._running > FEW:
+            if not self._watched and len(self._waiting) + self._running > self._threads:
                 self._begin_watch()
         except RuntimeError:  # no thread can be started, or Python is exiting
             if call.outcome.cancel():
@@ -153,14 +154,6 @@ class StoreThreads:
                 self._answered_s = time.monotonic()
 
 
-_of_stores: Final[WeakKeyDictionary[JobStore, StoreThreads]] = WeakKeyDictionary()
-_lock: Final = threading.Lock()
-
-
-def threads_of(store: JobStore) -> StoreThreads:
-    """Return the store's threads, which all queues on it share."""
-    found = _of_stores.get(store)
-    if found is None:
-        with _lock:
-            found = _of_stores.setdefault(store, StoreThreads(store.characteristics.name))
-    return found
+threads_of: Final = PerStore(lambda store: StoreThreads(store.characteristics.name))
+"""The store's threads, which all queues on it share."""
+push_threads_of: Final = PerStore(lambda store: StoreThreads(store.characteristics.name, FOR_PUSHES))

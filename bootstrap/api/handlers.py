@@ -29,6 +29,7 @@ from callboard.core.monitoring.changes import API_POST, API_PUSH, API_SEND
 from callboard.core.records import CancelResult, JobState
 from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import FLOW_NAME, flow_of
+from callboard.core.storage.shared_calls import SHARED_MAX_BYTES
 from callboard.pushes import events
 from callboard.reads.approvals import key_of, read_page
 from callboard.reads.sleepers import sleeper_of
@@ -72,7 +73,8 @@ async def current_state(call: ApiCall) -> CurrentState:
 
 async def push(call: ApiCall) -> Response:
     """Enqueue a job."""
-    return await call.service.run(partial(_push, call, await read_body(call.request)))
+    data = await read_body(call.request)
+    return await call.service.run(partial(_push, call, data), shares_write=len(data) <= SHARED_MAX_BYTES)
 
 
 def _push(call: ApiCall, data: bytes) -> Response:

@@ -6,7 +6,6 @@ import hashlib
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.actors.admin.commands import push_jobs
 from callboard.api.bodies import FieldError, Pushed, to_json
 from callboard.api.jobs import tenant_of
 from callboard.api.problems import Refusal, invalid
@@ -16,6 +15,7 @@ from callboard.core.scheduling.debounce import find_job
 from callboard.core.scheduling.replace import live_holder
 from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import Debounced, push_debounced
+from callboard.pushes.shared_writes import push_one
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -42,7 +42,7 @@ def push_job(service: Service, token: ApiToken, job: BoundJob, body: Push, idemp
             raise Refusal(403, "Forbidden", f"this token may only push jobs whose option `tenant` is {token.tenant!r} "
                                             "with the given arguments")
         new = service.scopes.confine(token, job.definition, new, body.tags or ())
-        job_id, created = _write(queue.store, token, new, request_id)
+        job_id, created = _write(queue.store, token, new, request_id, has_id="id" in given)
         return [job_id]
 
     options = _options(queue, token, job, body, request_id)
@@ -74,17 +74,18 @@ def _options(queue: Queue, token: ApiToken, job: BoundJob, body: Push, request_i
     return options
 
 
-def _write(store: JobStore, token: ApiToken, new: NewJob, request_id: str | None) -> tuple[str, bool]:
+def _write(store: JobStore, token: ApiToken, new: NewJob, request_id: str | None, *, has_id: bool) -> tuple[str, bool]:
     check_holder = partial(_check_holder, store, token, new)
     if isinstance(new, Debounced):
         job_id = push_debounced(store, new, request_id=request_id, before_replace=check_holder)
         return job_id, job_id == new.id
     if new.replaces and (holder_id := live_holder(store, str(new.unique))):
         check_holder(holder_id)
-    receipt = push_jobs(store, (new,))
-    if not receipt.new:
+    receipt = push_one(store, new, exact=has_id)
+    created = bool(receipt.new) if has_id else receipt.ids[0] == new.id
+    if not created:
         check_holder(receipt.ids[0])
-    return receipt.ids[0], bool(receipt.new)
+    return receipt.ids[0], created
 
 
 def _check_holder(store: JobStore, token: ApiToken, new: NewJob, holder_id: str) -> None:

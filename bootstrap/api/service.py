@@ -15,7 +15,7 @@ from starlette.requests import ClientDisconnect
 
 from callboard.api.jobs import read_waits
 from callboard.api.problems import LOG, Refusal
-from callboard.backends.store_threads import threads_of
+from callboard.backends.store_threads import push_threads_of, threads_of
 from callboard.config.api_tokens import now_ms
 from callboard.core.errors import QueueError
 from callboard.core.grants import SIGNED, ApiToken
@@ -142,10 +142,10 @@ class Service:
         """The cluster's client. Its first use may block, so `run` sees to that in a thread."""
         return self._make_client()
 
-    async def run(self, call: Callable[[], T]) -> T:
+    async def run(self, call: Callable[[], T], *, shares_write: bool = False) -> T:
         """Run a blocking call in one of the store's threads."""
         await self._opened.get()
-        return await threads_of(self.client.store).run(call)
+        return await (push_threads_of if shares_write else threads_of)(self.client.store).run(call)
 
     async def check_valid(self, grant: Grant) -> None:
         """Refuse an expired or revoked grant. No token passes while revocations can't be read."""

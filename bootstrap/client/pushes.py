@@ -5,22 +5,22 @@ from __future__ import annotations
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
-from callboard.actors.admin.commands import execute
 from callboard.client.nodes import ClientNodes
 from callboard.config.addresses import mask_url
 from callboard.core.checks import did_you_mean
+from callboard.core.cluster.command_check import check_command
 from callboard.core.cluster.socket_messages import AskJobs, KnownJobs
 from callboard.core.definitions.definition import BoundJob
 from callboard.core.definitions.options import due_in
 from callboard.core.errors import UnknownJob
 from callboard.core.job import Job
 from callboard.core.messages import (
-    Pushed,
     PushJobs,
 )
 from callboard.core.registry import registry
 from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import Debounced, job_of_spec, push_debounced
+from callboard.pushes.shared_writes import push_one
 from callboard.pushes.taken_ids import report_duplicates
 from callboard.queue import DEFAULT_QUEUE, bound_job
 
@@ -108,7 +108,7 @@ class ClientPushes(ClientNodes):
         """Write the job straight to the store: that needs no node, and can't reach a node of another store."""
         if isinstance(job, Debounced):
             return push_debounced(self.store, job)
-        pushed = execute(self.store, PushJobs((job,)))
-        ids = pushed.ids if isinstance(pushed, Pushed) else (job.id,)
+        check_command(PushJobs((job,)))
+        ids = push_one(self.store, job).ids
         report_duplicates(self.store, (job,), ids)
         return ids[0]

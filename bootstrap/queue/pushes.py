@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import time
 from datetime import datetime
 from functools import partial
 from itertools import chain
@@ -11,7 +10,6 @@ from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Protocol, Unpack, runtime_checkable
 
 from callboard.config.addresses import mask_url
-from callboard.core.body import may_have_tags
 from callboard.core.definitions.definition import BoundJob, JobDefinition
 from callboard.core.definitions.hooks import hooks
 from callboard.core.definitions.options import PUSH_OPTIONS, JobOptions, PushOptions, due_in, parse_options, patterns_in
@@ -32,6 +30,7 @@ from callboard.pushes.job_template import (
     refuse_debounced,
     refuse_id,
 )
+from callboard.pushes.shared_writes import have_tags, push_one, tag_time_us, write_jobs, writes_of
 from callboard.pushes.taken_ids import check_id_holders, possible_repeats, report_duplicates
 from callboard.queue.base import JoiningStore, QueueBase
 
@@ -202,39 +201,38 @@ class QueuePushes(QueueBase):
 
     def _write(self, jobs: Sequence[NewJob], connection: object = None) -> tuple[str, ...]:
         firsts = jobs if type(jobs) is tuple else firsts_in(jobs)  # a single push has no batches
-        tagged = _have_tags(firsts)
         if connection is not None:
-            if firsts[0].replaces:
-                raise InvalidArgument("Unique(replace=True) does not work in a transaction (connection=), since no "
-                                      "rollback could undo its cancel: push after the commit", job=firsts[0].name)
-            if not isinstance(self.store, JoiningStore):
-                raise InvalidArgument(f"{mask_url(self.url)} can't take part in a transaction of yours: "
-                                      "push(connection=) is for stores on SQL")
-            receipt = self._write_tagged(jobs, connection) if tagged else self.store.push_within(jobs, connection)
+            receipt = self._write_within(jobs, firsts, connection)
+        elif type(jobs) is tuple and len(jobs) == 1:
+            receipt = push_one(self.store, jobs[0])
         else:
-            if firsts[0].replaces:
-                from callboard.core.scheduling import replace  # noqa: PLC0415 - only needed for such jobs
+            receipt = write_jobs(self.store, jobs, firsts)
+        return self._checked_ids(jobs, receipt, connection)
 
-                receipt = replace.push(self.store, jobs)
-            else:
-                receipt = self._write_tagged(jobs, None) if tagged else self.store.push(jobs)
-            for job in firsts:
-                if job.delay_s and due_soon((job.delay_s,)):
-                    self.store.notify(DUE_TOPIC)
-                    break
+    def _write_within(self, jobs: Sequence[NewJob], firsts: Sequence[NewJob], connection: object) -> PushReceipt:
+        if firsts[0].replaces:
+            raise InvalidArgument("Unique(replace=True) does not work in a transaction (connection=), since no "
+                                  "rollback could undo its cancel: push after the commit", job=firsts[0].name)
+        if not isinstance(self.store, JoiningStore):
+            raise InvalidArgument(f"{mask_url(self.url)} can't take part in a transaction of yours: "
+                                  "push(connection=) is for stores on SQL")
+        if not have_tags(firsts):
+            return self.store.push_within(jobs, connection)
+        from callboard.core.storage import tags  # noqa: PLC0415 - only needed for such jobs
+
+        return tags.push_within(self.store, jobs, connection, tag_time_us())
+
+    def _checked_ids(self, jobs: Sequence[NewJob], receipt: PushReceipt, connection: object) -> tuple[str, ...]:
         if receipt.new < len(receipt.ids):
             with self._reading_within(connection):
                 check_id_holders(self.store, possible_repeats(jobs, receipt))
                 report_duplicates(self.store, jobs, receipt.ids)
         return receipt.ids
 
-    def _write_tagged(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
-        from callboard.core.storage import tags  # noqa: PLC0415 - only needed for such jobs
-
-        now_us = time.time_ns() // 1000  # only sorts search results: the store's time would cost a round trip
-        if connection is None:
-            return tags.push(self.store, jobs, now_us)
-        return tags.push_within(self.store, jobs, connection, now_us)
+    def _finish_push(self, job: NewJob, receipt: PushReceipt | None) -> str:
+        if isinstance(job, Debounced):
+            return push_debounced(self.store, job)
+        return self._checked_ids((job,), receipt or write_jobs(self.store, (job,), (job,)), None)[0]
 
     def prepare(self, job: Job | BoundJob, options: Mapping[str, Any], connection: object = None) -> NewJob:
         """Validate a job and build its record without writing it. Schedules use this to push later. Raises as `push`.
@@ -275,7 +273,11 @@ class QueuePushes(QueueBase):
             >>> await queue.apush(send_receipt.bind(17), id="receipt:17")
             'receipt:17'
         """
-        return await self._beside(connection, lambda given: self.push(job, connection=given, **options))
+        # Hooks and an overridden `push` enclose the write, and an eta reads the store: they keep a thread meanwhile.
+        if (connection is None and isinstance(job, (BoundJob, Job)) and not hooks.around_push
+                and getattr(self.push, "__func__", None) is _PUSH and "eta" not in options and "at" not in options):
+            return await writes_of(self.store).apush(self.store, partial(self.prepare, job, options), self._finish_push)
+        return await self._push_beside(connection, lambda given: self.push(job, connection=given, **options))
 
     async def alater(self, delay: float | timedelta | datetime, job: Job | BoundJob, *, connection: object = None,
                      **options: Any) -> str:
@@ -287,7 +289,14 @@ class QueuePushes(QueueBase):
             connection: As for `apush`.
             **options: Job options, as for `push`.
         """
-        return await self._beside(connection, lambda given: self.later(delay, job, connection=given, **options))
+        return await self._push_beside(connection, lambda given: self.later(delay, job, connection=given, **options))
+
+    async def _push_beside(self, connection: object, push: Callable[[object], str]) -> str:
+        if connection is not None or getattr(self.store, "is_stand_in", False):
+            return await self._beside(connection, push)
+        from callboard.backends.store_threads import push_threads_of  # noqa: PLC0415 - it loads asyncio
+
+        return await push_threads_of(self.store).run(partial(push, None))
 
     async def apush_many(self, jobs: Iterable[Job | BoundJob], *, ids: Iterable[str] | None = None,
                          connection: object = None, **options: Any) -> list[str]:
@@ -312,6 +321,7 @@ def _show_options(push: Callable[..., object]) -> None:
 
 _show_options(QueuePushes.push)
 _show_options(QueuePushes.apush)
+_PUSH = QueuePushes.push
 
 
 def _inherited_scope() -> str | None:
@@ -344,13 +354,6 @@ def _template_key(name: str, given: Mapping[str, Any]) -> object:
     return (name, tuple(rest.items()), kinds) if _UNCHANGING.issuperset(kinds) else None
 
 
-def _have_tags(jobs: Sequence[NewJob]) -> bool:
-    for job in jobs:  # noqa: SIM110 - a generator would cost each push three times as much
-        if may_have_tags(job.body):
-            return True
-    return False
-
-
 def _recorded(writes: Iterable[Sequence[NewJob]], sent: list[Sequence[NewJob]]) -> Iterator[Sequence[NewJob]]:
     for jobs in writes:
         sent.append(jobs)
@@ -360,7 +363,7 @@ def _recorded(writes: Iterable[Sequence[NewJob]], sent: list[Sequence[NewJob]]) 
 def _until_tagged(writes: Iterator[Sequence[NewJob]], tagged: list[Sequence[NewJob]]) -> Iterator[Sequence[NewJob]]:
     """Yield writes up to the first one with tags, which is appended to `tagged` instead."""
     for jobs in writes:
-        if _have_tags(firsts_in(jobs)):
+        if have_tags(firsts_in(jobs)):
             tagged.append(jobs)
             return
         yield jobs

@@ -5,23 +5,30 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from callboard.backends.handoff import TaskWaiter
 from callboard.backends.store_threads import threads_of
 from callboard.core.errors import StoreUnavailable
+from callboard.core.execution.result import packed_in, reference_in
+from callboard.core.records import JobState
+from callboard.core.storage.ids import FLOW_NAME
 from callboard.reads.results import (
-    POLL_S,
     AwaitedStep,
     Outage,
+    begin_wait,
     check,
     deadline_of,
     ended_of,
+    own_poll_s,
     parts_of,
     returned_by,
     returned_by_each,
     too_late,
 )
+from callboard.reads.shared_polls import Wait, polls_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -36,9 +43,18 @@ T = TypeVar("T")
 async def await_result(store: JobStore, job_id: str, timeout: float | timedelta | None,  # noqa: ASYNC109 - as in wait_result, for callers of both
                        step: AwaitedStep | None = None) -> Any:
     """Wait like `wait_result`, without blocking the event loop or a thread."""
-    deadline_s = deadline_of(timeout)
-    record = await _await_end(store, job_id, deadline_s, timeout, step)
-    return await _with_retries(store, deadline_s, partial(returned_by, store, record)) if step is None else step.value
+    deadline_s, wait = deadline_of(timeout), Wait(store, job_id)
+    record = await _await_end(wait, deadline_s, timeout, step)
+    if step is not None:
+        return step.value
+    # What needs neither the store nor the application's types is not worth a thread.
+    if record.state is JobState.COMPLETED and record.name != FLOW_NAME:
+        if record.result is None:
+            if wait.now_ms is not None:
+                return returned_by(store, record, wait.now_ms)
+        elif reference_in(record.result) is None and not (packed := packed_in(record.result)).label:
+            return packed.value
+    return await _with_retries(store, deadline_s, partial(returned_by, store, record))
 
 
 async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float | timedelta | None, *,  # noqa: ASYNC109 - as above
@@ -48,21 +64,39 @@ async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float 
     results: list[Any] = []
     for part in parts_of(job_ids):
         while isinstance(found := await _with_retries(store, deadline_s, partial(ended_of, store, part)), str):
-            await _await_end(store, found, deadline_s, timeout)
+            await _await_end(Wait(store, found), deadline_s, timeout)
         results += await _with_retries(
             store, deadline_s, partial(returned_by_each, store, found, return_exceptions=return_exceptions))
     return results
 
 
-async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,  # noqa: ASYNC109 - as above
+async def _await_end(wait: Wait, deadline_s: float, timeout: object,  # noqa: ASYNC109 - as above
                      step: AwaitedStep | None = None) -> JobRecord:
     """Wait like `wait_end`."""
-    loop, notified = asyncio.get_running_loop(), asyncio.Event()
+    polls, loop = polls_of(wait.store), asyncio.get_running_loop()
+    try:
+        if (polled_s := begin_wait(wait, deadline_s, step)) > 0:
+            if polls.poll(wait, waiter := TaskWaiter(loop)):
+                timer = loop.call_later(polled_s, waiter.wake)
+                try:
+                    await waiter.woken
+                finally:
+                    timer.cancel()
+            polls.stop_polling(wait)
+        return wait.record or await _await_subscribed(wait, deadline_s, timeout, step)
+    finally:
+        polls.end(wait)
+
+
+async def _await_subscribed(wait: Wait, deadline_s: float, timeout: object,  # noqa: ASYNC109 - as above
+                            step: AwaitedStep | None) -> JobRecord:
+    store, job_id, notified = wait.store, wait.job_id, asyncio.Event()
+    notify = _into(asyncio.get_running_loop(), notified)
     subscriptions: list[Subscription] = []
     over = threading.Event()
 
     def listen() -> None:
-        subscriptions.append(store.listen(f"job-{job_id}", _into(loop, notified)))
+        subscriptions.append(store.listen(f"job-{job_id}", notify))
         if over.is_set():  # cancelled meanwhile
             subscriptions[0].close()
 
@@ -76,7 +110,7 @@ async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: o
             if left_s <= 0:
                 raise await threads_of(store).run(partial(too_late, store, record, timeout, step))
             try:
-                await asyncio.wait_for(notified.wait(), min(POLL_S, left_s, POLL_S if step is None else step.poll_s))
+                await asyncio.wait_for(notified.wait(), min(left_s, own_poll_s(wait, step, notify)))
             except TimeoutError:
                 continue
             finally:
@@ -100,7 +134,7 @@ async def _with_retries(store: JobStore, deadline_s: float, read: Callable[[], T
 
 def _into(loop: asyncio.AbstractEventLoop, notified: asyncio.Event) -> Callable[[], None]:
     def notify() -> None:
-        if not loop.is_closed():
+        with suppress(RuntimeError):  # the loop is closed
             loop.call_soon_threadsafe(notified.set)
 
     return notify

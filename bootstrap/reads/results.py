@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import threading
 import time
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
+from callboard.backends.handoff import ThreadWaiter
 from callboard.core.checks import lookup_id, seconds
 from callboard.core.error_record import UNREADABLE, read_error
 from callboard.core.errors import (
@@ -22,7 +22,9 @@ from callboard.core.errors import (
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.shared_calls import POLLED_MAX_S
 from callboard.core.text.printable import printable_lines
+from callboard.reads.shared_polls import RECORDS_MAX, Wait, polls_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -34,9 +36,10 @@ if TYPE_CHECKING:
     Ended = list[tuple[str, JobRecord | None]]
     """Job ids with their records, or with None if the store has none."""
 
-_PART: Final = 100  # jobs in one read: each may carry a megabyte
 POLL_S: Final = 1.0
 """The poll interval. Notifications are only hints, and may be lost."""
+BACKED_UP_S: Final = 30.0
+"""The interval of a wait's own polls while a shared poll stands in for them."""
 RETRY_S: Final = 0.25
 OUTAGE_MAX_S: Final = 60.0
 """A longer outage ends even a wait without a timeout: its cause may be a wrong password."""
@@ -115,9 +118,9 @@ def wait_result(store: JobStore, job_id: str, timeout: float | timedelta | None,
         ResultLost: The job completed, but its result was not stored or has expired.
         ResultTimeout: The job did not finish in time.
     """
-    deadline_s = deadline_of(timeout)
-    record = wait_end(store, job_id, deadline_s, timeout, step=step)
-    return with_retries(partial(returned_by, store, record), deadline_s) if step is None else step.value
+    deadline_s, wait = deadline_of(timeout), Wait(store, job_id)
+    record = _wait(wait, deadline_s, timeout, deadline_s, step)
+    return with_retries(partial(returned_by, store, record, wait.now_ms), deadline_s) if step is None else step.value
 
 
 def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,
@@ -129,22 +132,50 @@ def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,
         ResultTimeout: It has not ended by the deadline, or by `until_s`. The message names `timeout`.
         StoreUnavailable: An outage lasted until the deadline, or for OUTAGE_MAX_S.
     """
-    notified = threading.Event()
-    subscription = store.listen(f"job-{job_id}", notified.set)  # before the first check, so no completion is missed
+    return _wait(Wait(store, job_id), deadline_s, timeout, min(deadline_s, until_s), step)
+
+
+def _wait(wait: Wait, deadline_s: float, timeout: object, until_s: float, step: AwaitedStep | None) -> JobRecord:
+    polls = polls_of(wait.store)
+    try:
+        if (polled_s := begin_wait(wait, until_s, step)) > 0:
+            if polls.poll(wait, waiter := ThreadWaiter()):
+                waiter.wait(polled_s)
+            polls.stop_polling(wait)
+        return wait.record or _wait_subscribed(wait, deadline_s, timeout, until_s, step)
+    finally:
+        polls.end(wait)
+
+
+def _wait_subscribed(wait: Wait, deadline_s: float, timeout: object, until_s: float,
+                     step: AwaitedStep | None) -> JobRecord:
+    store, notified = wait.store, ThreadWaiter()
+    subscription = store.listen(f"job-{wait.job_id}", notified.wake)  # before the first check, so no end is missed
     try:
         while True:
-            record, is_over = with_retries(partial(check, store, job_id, step), deadline_s)
+            record, is_over = with_retries(partial(check, store, wait.job_id, step), deadline_s)
             if is_over:
                 return record
-            left_s = min(deadline_s, until_s) - time.monotonic()
+            left_s = until_s - time.monotonic()
             if left_s <= 0:
                 raise too_late(store, record, timeout, step)
-            pause_s = min(POLL_S, left_s, POLL_S if step is None else step.poll_s)
-            if notified.wait(pause_s) and step is not None and step.peek():
+            if notified.wait(min(left_s, own_poll_s(wait, step, notified.wake))) and step is not None and step.peek():
                 return record
-            notified.clear()
     finally:
         subscription.close()
+
+
+def begin_wait(wait: Wait, until_s: float, step: AwaitedStep | None) -> float:
+    """Begin a wait, and return the longest time for which it shares polls before it subscribes."""
+    left_s = until_s - time.monotonic()
+    return min(left_s, POLLED_MAX_S) if step is None and left_s > 0 and polls_of(wait.store).begin(wait) else 0.0
+
+
+def own_poll_s(wait: Wait, step: AwaitedStep | None, notify: Callable[[], None]) -> float:
+    """Return the time until a subscribed wait polls for itself. Among many, it joins their shared poll."""
+    if step is not None:
+        return min(POLL_S, step.poll_s)
+    return BACKED_UP_S if polls_of(wait.store).back_up(wait, notify, POLL_S) else POLL_S
 
 
 def check(store: JobStore, job_id: str, step: AwaitedStep | None) -> tuple[JobRecord, bool]:
@@ -171,7 +202,7 @@ def parts_of(job_ids: Iterable[str]) -> list[list[str]]:
     if not hasattr(job_ids, "__iter__"):
         raise InvalidArgument(f"results takes a list of ids, not {type(job_ids).__name__}: for one job, call result")
     ids = list(map(lookup_id, job_ids))
-    return [ids[start : start + _PART] for start in range(0, len(ids), _PART)]
+    return [ids[start : start + RECORDS_MAX] for start in range(0, len(ids), RECORDS_MAX)]
 
 
 def ended_of(store: JobStore, job_ids: list[str]) -> str | Ended:
@@ -210,7 +241,7 @@ def returned_by(store: JobStore, record: JobRecord, now_ms: int | None = None) -
         if (replaced := with_causes(store, [record])[0]) is not record:
             raise _failure(replaced)
     if record.name != FLOW_NAME:
-        return result_of(store, record, store.store_now_ms() if now_ms is None else now_ms)
+        return result_of(store, record, now_ms)
     from callboard.reads.workflows import cause_of, flow_result  # noqa: PLC0415 - keeps a producer's import fast
 
     if record.state is JobState.COMPLETED:
@@ -218,10 +249,10 @@ def returned_by(store: JobStore, record: JobRecord, now_ms: int | None = None) -
     cause, failed_steps = cause_of(store, record)
     if cause is not None:
         raise _step_failure(record, cause, failed_steps)
-    return result_of(store, record, store.store_now_ms())
+    return result_of(store, record, now_ms)
 
 
-def result_of(store: JobStore, record: JobRecord, now_ms: int) -> Any:
+def result_of(store: JobStore, record: JobRecord, now_ms: int | None) -> Any:
     """Return the result of a finished job that is not a workflow. Raises as `returned_by`."""
     if record.state is not JobState.COMPLETED:
         raise _failure(record)
@@ -231,7 +262,7 @@ def result_of(store: JobStore, record: JobRecord, now_ms: int) -> Any:
         from callboard.core.execution.result_types import returned_in  # noqa: PLC0415 - keeps a producer's import fast
 
         return returned_in(store, record.result)
-    if now_ms >= record.result_until_ms:
+    if (store.store_now_ms() if now_ms is None else now_ms) >= record.result_until_ms:
         raise ResultLost(f"job {record.id} completed, and its result was kept for its result_ttl only, which is over",
                          record.id)
     return None

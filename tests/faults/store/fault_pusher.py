@@ -1,14 +1,16 @@
 """A program that pushes, killed by its test at any moment and started again.
 
 Usage: fault_pusher.py URL FOLDER JOBS SELF_KILLS [PLANT ...]. Each id whose push has returned becomes a line of
-FOLDER/acknowledged.txt; what is not there is pushed (again) under the same id: singly, in batches and as packs by
-turns. While the store is down it tries again; unknown.txt and refused.txt have a line for each try that failed.
+FOLDER/acknowledged.txt; what is not there is pushed (again) under the same id: singly, in batches, as packs and
+from threads that share writes, by turns. While the store is down it tries again; unknown.txt and refused.txt have a
+line for each try that failed.
 """
 
 import os
 import signal
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import faultjobs
@@ -16,9 +18,10 @@ import faultjobs
 import callboard
 from callboard.core.errors import PushOutcomeUnknown, StoreUnavailable
 from callboard.pushes import batches
+from callboard.pushes.shared_writes import push_one
 
 BATCH = 20
-TURNS = ("pack", "singly", "batch", "singly")
+TURNS = ("pack", "singly", "batch", "shared", "singly")
 PAUSE_S = 0.002
 """Between pushes, so that there is time to kill and to start again."""
 
@@ -60,15 +63,19 @@ class Pusher:
         for start in range(0, self.jobs, BATCH):
             ids = [name_of(number) for number in range(start, min(start + BATCH, self.jobs))]
             ids = [one for one in ids if one not in self.acknowledged]
+            if turn_of(start) == "shared":
+                with ThreadPoolExecutor(BATCH) as threads:
+                    list(threads.map(lambda one: self.push([one], packed=False, shared=True), ids))
+                continue
             for group in [[one] for one in ids] if turn_of(start) == "singly" else [ids]:
                 if group:
                     self.push(group, packed=turn_of(start) == "pack")
                     time.sleep(PAUSE_S)
 
-    def push(self, ids, *, packed):
+    def push(self, ids, *, packed, shared=False):
         """One push; now and then this process dies before it can note the answer: an unknown outcome."""
         lost = ids[0] in self.kill_at and ids[0] in self.lines("lost.txt")
-        new = self.written(ids, packed=packed and not lost)
+        new = self.written(ids, packed=packed and not lost, shared=shared)
         if ids[0] in self.kill_at and not lost:
             self.record("lost.txt", ids[:1])
             os.kill(os.getpid(), signal.SIGKILL)
@@ -76,11 +83,13 @@ class Pusher:
             self.record("repeated.txt", ids)
         self.record("acknowledged.txt", ids)
 
-    def written(self, ids, *, packed):
+    def written(self, ids, *, packed, shared):
         """Push by id until acknowledged, retrying while the store is down. Return the number of new jobs."""
         jobs = [self.queue.prepare(faultjobs.noop.bind(), {"id": one}) for one in ids]
         while True:
             try:
+                if shared:
+                    return push_one(self.queue.store, *jobs).new
                 return self.as_pack(ids) if packed else self.queue.store.push(jobs).new
             except PushOutcomeUnknown as error:
                 if list(error.job_ids) != ids:
