@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 TARGETS = {
     "actors/admin/commands.py": "_purge", "actors/leader/inboxes.py": "_decide",
     "core/durable/approvals.py": "sweep|drops|_of_live_jobs", "core/durable/inbox.py": "purge|clear|delete|close",
+    "core/durable/primitives.py": "_?drop.*|cut|_purge.*",
     "core/durable/restarts.py": "rerun|_drop.*|_put_history|_roll_back_stream", "core/durable/rewind.py": ".*",
     "core/durable/state.py": "forget|drops", "core/durable/state_expiry.py": ".*",
     "core/durable/state_owners.py": "after_save|owners_in", "core/erasure/customer.py": ".*",

@@ -11,6 +11,7 @@ from callboard.backends.durable.run_state import Sleeping
 from callboard.backends.durable.waits import Checkpoint
 from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.system import boot_ns
+from callboard.core.durable.primitives import PRIMITIVES
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Sequence
@@ -32,7 +33,7 @@ class _PastWaits(JobWaits):
 
     def rank(self, wait: Wait) -> Rank | None:
         rank = super().rank(wait)
-        if wait.has_failed or wait.primitive == "undo":
+        if wait.has_failed or PRIMITIVES[wait.primitive].wording == "never sleeps":
             return rank
         if isinstance(wait, Checkpoint):
             return rank if wait.has_outcome else None

@@ -16,6 +16,7 @@ from callboard.backends.system import boot_ns
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import decode
 from callboard.core.durable import events, gathers
+from callboard.core.durable.primitives import WORDING
 from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import StaleToken, StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.run_entries import put_forgiven
@@ -33,8 +34,6 @@ if TYPE_CHECKING:
     from callboard.core.records import NewJob
 
 _SLEEPING: Final[tuple[Primitive, ...]] = ("sleep", "event", "run")
-_WHY: Final = {WaitKind.TIME: "it sleeps", WaitKind.EVENT: "it waits for the event",
-               WaitKind.JOB: "it waits for its run", WaitKind.MESSAGE: "it waits for a message in"}
 _PREFETCH_MAX: Final = 500
 
 wait_remedy: Final = ContextVar("callboard_wait_remedy", default="wait in the job, between two steps")
@@ -227,7 +226,8 @@ class JobWaits:
                       for one in awaited)
         if any(one.is_gathered for one in awaited):
             after_s = min(after_s, gathers.SLEEP_MAX_S)
-        sleeping = self._state.sleeping or Sleeping(f"{_WHY[awaited[0].what]} {awaited[0].name!r}", after_s, boot_ns())
+        reason = f"{WORDING[awaited[0].what].reason} {awaited[0].name!r}"
+        sleeping = self._state.sleeping or Sleeping(reason, after_s, boot_ns())
         self._state.sleeping = sleeping = sleeping._replace(after_s=min(after_s, sleeping.after_s))
         return sleeping
 

@@ -309,8 +309,8 @@ class RunState:
             count = len(self.history.warnings.names())
             warning = warning if count < WARNINGS_MAX else TOO_MANY
             if has_store():
-                self.history.add(warning.key, warning.message.encode(),
-                                 *[put_warned(self.context.job_id)] * (not count))
+                flags = [] if count else [put_warned(self.context.job_id)]
+                self.history.add(warning.key, warning.message.encode(), *flags)
         self.execution.log_event("job.warning",
                                  {"code": warning.code, "subject": warning.name, "message": warning.message})
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Literal, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from callboard.api.bodies import Failure, JobStatus, Progress, Times, Wait
 from callboard.api.problems import no_such_job
 from callboard.core.body import read_body
 from callboard.core.durable.events import all_awaited_by
-from callboard.core.durable.steps import WaitKind
+from callboard.core.durable.primitives import WORDING
 from callboard.core.errors import CodecError
 from callboard.core.grants import Link
 from callboard.core.kv.values import LIST_NAME_MAX
@@ -34,8 +34,6 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord, NewJob
 
 _WAITS_MAX: Final = 50
-_WAIT_KINDS: Final[dict[WaitKind, Literal["time", "event", "job", "message"]]] = {
-    WaitKind.TIME: "time", WaitKind.EVENT: "event", WaitKind.JOB: "job", WaitKind.MESSAGE: "message"}
 
 
 def covered_job(store: JobStore, grant: Grant, job_id: str) -> JobRecord:
@@ -79,6 +77,6 @@ def read_waits(store: JobStore, job_ids: Sequence[str]) -> dict[str, list[Wait]]
 
 
 def _waits(awaited: Iterable[Awaited]) -> list[Wait]:
-    waits = (Wait(_WAIT_KINDS[one.what], one.name, None if one.until_ms is None else instant(one.until_ms))
+    waits = (Wait(WORDING[one.what].api_kind, one.name, None if one.until_ms is None else instant(one.until_ms))
              for one in awaited)
     return list(dict.fromkeys(waits))[:_WAITS_MAX]

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.durable.approvals import entries_by_id, prompt_in, question_id
 from callboard.core.durable.events import answer_in
 from callboard.core.durable.history import History as StoredHistory
-from callboard.core.durable.history_format import steps_and_waits
 from callboard.core.durable.job_warnings import warnings_in
+from callboard.core.durable.step_views import steps_and_waits
 from callboard.core.errors import CodecError
 from callboard.core.execution.run_entries import load_history
 from callboard.core.kv.kinds import DATA, EVENT

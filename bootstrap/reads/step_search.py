@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.durable.agent_steps import readable_result
-from callboard.core.durable.history_format import steps_and_waits, whole
-from callboard.core.durable.step_views import AGENT_KINDS
+from callboard.core.durable.history_format import whole
+from callboard.core.durable.step_views import AGENT_KINDS, steps_and_waits
 from callboard.core.execution.run_entries import history_in
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import InList

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from callboard.core.durable.primitives import WORDING
 from callboard.core.durable.sleepers import describe_asleep, wakes_ms
 from callboard.core.durable.steps import WaitKind
 from callboard.web.commands import ANSWERS, COMMANDS
@@ -56,4 +57,4 @@ def brief(context: PageContext, one: Sleeper) -> str:
     if not things:
         return "sleeps"
     more = f" and {len(things) - 1:,} more" * (len(things) > 1)
-    return f"{'runs' if things[0].what is WaitKind.JOB else 'awaits'} {things[0].name}{more}"
+    return f"{WORDING[things[0].what].verb} {things[0].name}{more}"

@@ -19,8 +19,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from callboard.core.codec import decode, encode
-from callboard.core.durable.history_format import TAKE
-from callboard.core.durable.steps import WaitKind, step_name
+from callboard.core.durable.steps import AS_EVENTS, WaitKind, step_name
 from callboard.core.errors import CodecError, InvalidArgument, NotFound
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_result
 from callboard.core.execution.run_entries import SAGA_CHECK_MS, TOPIC, put_saga
@@ -105,7 +104,8 @@ class Awaited(NamedTuple):
     @property
     def stored(self) -> tuple[int, str]:
         """Its kind and name, as they are stored."""
-        return (int(WaitKind.EVENT), TAKE + self.name) if self.what is WaitKind.MESSAGE else (int(self.what), self.name)
+        prefix = AS_EVENTS.get(self.what, "")
+        return int(WaitKind.EVENT if prefix else self.what), prefix + self.name
 
 
 class Reply(NamedTuple):
@@ -236,7 +236,8 @@ def awaited_in(entry: KvEntry) -> Awaited | None:
     """Decode an `awaits` entry, or return None if another program or a newer version wrote it."""
     match _plain(entry):
         case [int(what), str(name), int(since_ms), *more] if what in set(WaitKind):
-            return Awaited(WaitKind.MESSAGE if name.startswith(TAKE) else WaitKind(what), name.removeprefix(TAKE),
+            kind = next((one for one, prefix in AS_EVENTS.items() if name.startswith(prefix)), WaitKind(what))
+            return Awaited(kind, name.removeprefix(AS_EVENTS.get(kind, "")),
                            since_ms, None if entry.position >= _NO_DEADLINE else entry.position, entry.list_name,
                            is_gathered=more[1:2] == [True])
         case _:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, Generic, NamedTuple, TypeVar
 from callboard.core.durable import history_format
 from callboard.core.durable.attempt_records import AttemptRecord, attempt_in
 from callboard.core.durable.history_format import Begun, Tries, begun_of, numbers_of, pack_numbers, tries_of
-from callboard.core.durable.steps import ADDED, Primitive
+from callboard.core.durable.steps import ADDED, OURS, Primitive
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -31,7 +31,6 @@ _BEGUN: Final = _Codec[Begun | None](lambda data: begun_of(data) if data else No
                                      lambda begun: begun.pack() if begun else b"")
 _ATTEMPT: Final = _Codec[AttemptRecord | None](lambda data: attempt_in(data) if data else None,
                                                lambda record: record.pack() if record else b"")
-_PREFIXES: Final = {"step": "", **{primitive: prefix for prefix, primitive in history_format.PRIMITIVES.items()}}
 
 
 class Entries(Generic[T]):
@@ -121,7 +120,7 @@ class History:
 
     def waits(self, primitive: Primitive) -> Entries[Begun | None]:
         """Return the waits of one kind that the job has begun."""
-        return Entries(self, _PREFIXES[primitive], _BEGUN)
+        return Entries(self, "" if primitive == "step" else f"{OURS}{primitive} ", _BEGUN)
 
     def find(self, name: str) -> bytes | None:
         """Return an entry by its key, or None. The key of a result is its call's name."""

@@ -5,14 +5,11 @@ Besides step results it holds their completion times, sleeps and waits, under na
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.codec import ARRAY_MAX, decode, encode
-from callboard.core.durable.attempt_records import AttemptRecord, attempt_in
 from callboard.core.durable.steps import OURS, SMALL_PAGES, pack_steps, steps_of
-from callboard.core.errors import CodecError, PayloadTooLarge, ResultLost
-from callboard.core.execution.result import decode_result
+from callboard.core.errors import CodecError, PayloadTooLarge
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -85,7 +82,6 @@ CLEANUP: Final = f"{OURS}cleanup"
 """The token of the last run whose sleep has left a `finally` block, and the name of the step there."""
 LAST_WAIT: Final = f"{OURS}last wait"
 """The name of the wait from which the attempts count."""
-PRIMITIVES: Final = {SLEEP: "sleep", EVENT: "event", CHILD: "run", FIRST: "first", UNDO: "undo", TAKE: "take"}
 _ROOMY_BYTES: Final = 64 << 10
 """Version 0.2 takes a page of up to this size for the last one."""
 _SMALL_BYTES: Final = 1_536
@@ -144,7 +140,7 @@ class StepRecord(NamedTuple):
     """One item of a job's durable history.
 
     Attributes:
-        what: step, sleep, event, take, run, first (`wait_first`) or undo (a compensation).
+        what: Its name in `PRIMITIVES`.
         begun: For a step, only its completion time, which is 0 if an older version stored none.
         done: A step, run or first has its result.
         attempts: The failed attempts of a step with its own retries. The next one is due at `begun.until_ms`.
@@ -199,6 +195,11 @@ def read_pages(page_of: Callable[[int], bytes | None]) -> list[dict[str, bytes]]
 def whole(pages: Sequence[Mapping[str, bytes]]) -> dict[str, bytes]:
     """Merge pages. Later entries override earlier ones."""
     return {name: data for page in pages for name, data in page.items()}
+
+
+def named(history: Mapping[str, bytes], prefix: str) -> dict[str, bytes]:
+    """Return the entries with a prefix, by the rest of their names."""
+    return {entry.removeprefix(prefix): data for entry, data in history.items() if data and entry.startswith(prefix)}
 
 
 def is_result(key: str) -> bool:
@@ -259,79 +260,3 @@ def _fits(page: Mapping[str, bytes]) -> bool:
     except PayloadTooLarge:
         return False
     return len(page) <= ARRAY_MAX
-
-
-def failed_attempts(history: Mapping[str, bytes]) -> dict[str, list[AttemptRecord]]:
-    """Return the failed attempts of each step, oldest first. Raises CodecError."""
-    found: dict[str, list[AttemptRecord]] = {}
-    for entry, data in history.items():
-        if data and entry.startswith(ATTEMPT):
-            found.setdefault(_name_in(entry, ATTEMPT), []).append(attempt_in(data))
-    return found
-
-
-def steps_and_waits(history: Mapping[str, bytes]) -> list[StepRecord]:
-    """Return a job's steps and waits in the order in which it reached them. Raises CodecError."""
-    found: list[StepRecord] = []
-    failures = failed_attempts(history)
-    attempts = {_name_in(name, TRIES): numbers_of(data)[0] for name, data in history.items()
-                if data and name.startswith(TRIES)}
-    attempts |= {name: max(records[-1].number, attempts.get(name, 0)) for name, records in failures.items()}
-    for name, data in history.items():
-        if name.startswith(ATTEMPT):
-            for last in failures.pop(step := _name_in(name, ATTEMPT), [])[-1:]:
-                found.append(StepRecord("step", step, Begun(last.ended_ms), done=False, attempts=last.number,
-                                        error=last.error[:2] if last.error else None, is_unfinished=True))
-        elif name.startswith(OURS):
-            found += _own_entry(history, name, data) if data else []  # an empty entry was dropped
-        elif _kind_of(history, name) == "step":
-            at = history.get(DONE_AT + name)
-            found.append(StepRecord("step", name, Begun(attempt_in(at).ended_ms if at else 0), done=True,
-                                    attempts=attempts.get(name, 0)))
-    settled = {step.name for step in found if not step.is_unfinished}
-    return [step for step in found if not step.is_unfinished or step.name not in settled]
-
-
-def _own_entry(history: Mapping[str, bytes], entry: str, data: bytes) -> list[StepRecord]:
-    if prefix := next((one for one in PRIMITIVES if entry.startswith(one)), None):
-        name = entry.removeprefix(prefix)
-        done = prefix in (CHILD, FIRST, TAKE) and bool(history.get(name))
-        winner = _winner_in(history[name]) if done and prefix == FIRST else None if history.get(MISSED + name) else ""
-        return [StepRecord(PRIMITIVES[prefix], name, begun_of(data), done=done, winner=winner)]
-    if entry.startswith(FAILED):
-        name = _name_in(entry, FAILED)
-        return [StepRecord(_kind_of(history, name), name, Begun(0), done=False, error=_error_in(data))]
-    if entry.startswith(TRIES):
-        name, (attempts, due_ms, error, _) = _name_in(entry, TRIES), tries_of(data)
-        if name not in history and not history.get(FAILED + entry.removeprefix(TRIES)):
-            return [StepRecord("step", name, Begun(0, due_ms), done=False, attempts=attempts, error=error)]
-    return []
-
-
-def _name_in(entry: str, prefix: str) -> str:
-    """Return the name in a call's key, which begins with a number."""
-    return entry.removeprefix(prefix).partition(" ")[2]
-
-
-def _kind_of(history: Mapping[str, bytes], name: str) -> str:
-    return next((PRIMITIVES[prefix] for prefix in (CHILD, FIRST, TAKE) if prefix + name in history), "step")
-
-
-def _winner_in(data: bytes) -> str | None:
-    with suppress(CodecError, ResultLost):  # a large result is not read for a list
-        match decode_result(data):
-            case [str() | None as key, *_]:
-                return key
-            case _:
-                pass
-    return ""
-
-
-def _error_in(data: bytes) -> tuple[str, str]:
-    """Return the class name and text of a stored failure, without rebuilding it."""
-    found: Any = decode(data)
-    match found:
-        case [[str(kind), *_], str(text), *_]:
-            return kind.rpartition(":")[2].rpartition(".")[2], text
-        case _:
-            raise CodecError("a failure that the job has caught can't be read: another program has written it")

@@ -13,13 +13,14 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from callboard.core.body import as_fork, is_fork, read_body
-from callboard.core.durable import approvals, history_format, streams
-from callboard.core.durable.children import children_among, only_job_of, parent_of
-from callboard.core.durable.events import answer_in, awaits_id, event_id, put_answer
-from callboard.core.durable.history_format import begun_of, numbers_of, whole, with_entries
+from callboard.core.durable import history_format, streams
+from callboard.core.durable.children import children_among, only_job_of
+from callboard.core.durable.events import awaits_id
+from callboard.core.durable.history_format import begun_of, named, numbers_of, whole, with_entries
 from callboard.core.durable.job_warnings import JobWarning, put_warned
+from callboard.core.durable.primitives import PRIMITIVES, WAITS
 from callboard.core.durable.published import drop_values
-from callboard.core.durable.rewind import named, open_children, rewind
+from callboard.core.durable.rewind import open_children, rewind
 from callboard.core.durable.steps import ADDED, OURS, pack_steps, steps_of
 from callboard.core.errors import Conflict, NotFound, QueueError, Unavailable
 from callboard.core.execution import large_results
@@ -41,7 +42,7 @@ from callboard.core.records import JobState, NewJob, Token, UniqueUntil
 from callboard.core.scheduling.replace import live_holder, push
 from callboard.core.scheduling.replacements import successors_of, with_key
 from callboard.core.storage.batches import unpack_options
-from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
+from callboard.core.storage.ids import FLOW_NAME, is_member
 from callboard.core.storage.job_states import in_parts, states_of
 from callboard.core.storage.wait_lists import ADMIT_LATER, is_unfinished_fork
 from callboard.core.workflows.progress import plan_of
@@ -51,7 +52,6 @@ if TYPE_CHECKING:
 
     from callboard.core.durable.rewind import Rewound
     from callboard.core.kv.store import KvStore
-    from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
 
@@ -265,12 +265,12 @@ def rerun(restart: Restart) -> None:
              *(Drop(STEP, entry_id) for entry_id in stored.steps if entry_id.startswith(commits)),  # with their locks
              *(Drop(AWAITS, awaits_id(job_id, n))
                for n in range(numbers_of(history.get(history_format.AWAITED))[0] or 1)),
-             *_drop_events(restart), *approvals.drops(job_id), *drop_values(job_id, stored.history),
-             Drop(PROGRESS, job_id)]
+             *(drop for one in PRIMITIVES.values() for drop in one.rerun(stored, history)),
+             *drop_values(job_id, stored.history), Drop(PROGRESS, job_id)]
+    writes = [Put(DATA, _RERUN + job_id, b"", job_id), *pages, *drops, *rollback.writes,
+              put_saga(job_id, SAGA_CHECK_MS)]
     change = wake._replace(
-        writes=[Put(DATA, _RERUN + job_id, b"", job_id),
-                *pages, *drops, *rollback.writes, put_saga(job_id, SAGA_CHECK_MS),
-                *[put_warned(job_id)] * bool(restart.warnings)], notify=rollback.notify,
+        writes=[*writes, put_warned(job_id)] if restart.warnings else writes, notify=rollback.notify,
         moves=[*wake.moves, *(Move(child, Event.FORGET, needed=True) for child in restart.failed_children)],
         expects=[*wake.expects, *rollback.expects, stored.page, Expect(DATA, undone_id(job_id), ABSENT)], owner=job_id)
     if not stored.store.apply_changes([change], durable=True).done[0]:
@@ -286,25 +286,6 @@ def _wake(job: JobRecord, now_ms: int) -> Change:
                                   position=job.position)])
     event = Event.OPERATOR_RETRY if job.state is JobState.FAILED else Event.REWIND
     return Change(moves=[Move(job.id, event, needed=True)])
-
-
-def _drop_events(restart: Restart) -> list[Drop]:
-    """Delete the answers to the waits that start again, and those that were given to children that do."""
-    stored, history, job_id = restart.stored, restart.rewound.history, restart.stored.job.id
-    kept = named(history, history_format.EVENT)
-    names = named(stored.history, history_format.EVENT).keys() - kept.keys()
-    names |= named(stored.history, history_format.ASKED).keys() - named(history, history_format.ASKED).keys()
-    if named(stored.history, history_format.CHILD).keys() - named(history, history_format.CHILD).keys():
-        names |= {one.name for one in map(answer_in, stored.events) if one.taker not in ("", job_id)} - kept.keys()
-    ids = [event_id(job_id, name) for name in names]
-    if is_member(job_id):  # it would take the same answers again from its workflow and its ancestors
-        link = parent_of(stored.store, job_id)
-        shared = [event_id(mailbox_id, name) for mailbox_id in (flow_of(job_id), *(link.mailbox_ids if link else ()))
-                  for name in names]
-        ids += [one.id for part in in_parts(shared)
-                for one in stored.store.read_entries([ByIds(EVENT, part)]).entries[0]
-                if answer_in(one).taker in ("", job_id)]
-    return [Drop(EVENT, entry_id) for entry_id in ids]
 
 
 def _roll_back_stream(restart: Restart) -> Change:
@@ -366,21 +347,17 @@ def _release(restart: Restart, fork_id: str, is_new: Sequence[Expect]) -> list[C
     store, job_id = restart.stored.store, restart.stored.job.id
     if store.read_entries([ByIds(SAGA, [fork_id])]).entries[0]:
         raise _refused("fork", job_id, f"an earlier job with the id {fork_id} is still being undone: choose another id")
-    history = {entry: data for entry, data in restart.rewound.history.items()  # its replay registers compensations
-               if not entry.startswith((history_format.UNDO, history_format.REGISTERED, history_format.FORGIVEN))}
+    omitted = history_format.FORGIVEN, *(key for one in WAITS.values() if one.outcome == "replayed" for key in one.keys)
+    history = {entry: data for entry, data in restart.rewound.history.items() if not entry.startswith(omitted)}
     history.setdefault(history_format.FIRST_ID, job_id.encode())
     history |= {warning.key: warning.message.encode() for warning in restart.warnings}
     for name, data in history.items():
         if not name.startswith(OURS) and reference_in(data) is not None:
             history[name] = large_results.store_large(store, (fork_id, None), large_results.whole(store, data), name)
-    writes = [*_put_history(fork_id, history), *_copy_events(restart.stored.events, history, fork_id),
-              *approvals.copy_questions(store, job_id, fork_id, named(history, history_format.ASKED)),
-              *[put_warned(fork_id)] * bool(named(history, history_format.WARNING)),
+    writes = [*_put_history(fork_id, history),
+              *(put for one in PRIMITIVES.values() for put in one.fork(restart.stored, history, fork_id)),
               Put(DATA, _ORIGINAL + fork_id, job_id.encode(), fork_id)]
+    if named(history, history_format.WARNING):
+        writes.append(put_warned(fork_id))
     return [Change(writes, is_new, moves=[Move(fork_id, Event.BEGIN, needed=True)], owner=fork_id),
             Change([Put(DATA, _FORK + job_id, fork_id.encode(), job_id)], is_new, owner=job_id)]
-
-
-def _copy_events(events: Sequence[KvEntry], history: Mapping[str, bytes], fork_id: str) -> list[Put]:
-    return [put_answer(fork_id, answer._replace(taker=fork_id)) for answer in map(answer_in, events)
-            if history_format.EVENT + answer.name in history and not answer.of_child]

@@ -6,16 +6,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.checks import did_you_mean
 from callboard.core.durable import history_format
-from callboard.core.durable.history_format import begun_of, numbers_of, pack_numbers
+from callboard.core.durable.history_format import begun_of, named, numbers_of, pack_numbers
+from callboard.core.durable.primitives import WAITS, Outcome
 from callboard.core.durable.steps import ADDED, OURS
 from callboard.core.errors import NotFound
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
-_WAITS: Final = (history_format.SLEEP, history_format.EVENT, history_format.UNDO)
-"""Calls that store no result, and so count from their start."""
-_STARTS: Final = (history_format.CHILD, history_format.FIRST, history_format.TAKE)
 _ATTEMPTS: Final = (history_format.TRIES, history_format.ATTEMPT)
 _NUMBERED: Final = (history_format.FAILED, history_format.ARGUMENTS, history_format.ORDER, history_format.REGISTERED,
                     history_format.WARNING, *_ATTEMPTS)
@@ -43,8 +41,6 @@ class Rewound(NamedTuple):
 def rewind(job_id: str, history: Mapping[str, bytes], step: str | None, lost: Collection[str] = ()) -> Rewound:
     """Cut a history before a step, or after its end. The children in `lost` start again in any case.
 
-    Takes keep their messages, which are input like the job's arguments: nobody would post them again.
-
     Raises:
         NotFound: The job has not reached the step.
         CodecError: An entry can't be read.
@@ -58,16 +54,14 @@ def rewind(job_id: str, history: Mapping[str, bytes], step: str | None, lost: Co
     if orders := [numbers_of(data)[1] for entry, data in kept.items() if entry.startswith(history_format.ORDER)]:
         kept[history_format.CALLS] = pack_numbers(max(orders))
     kept |= {history_format.CARRIED + name: b"+" for name in cut.carried}
-    names = [name
-             for name in sorted(calls.first, key=calls.first.__getitem__) if history_format.UNDO + name not in history]
+    names = sorted(calls.first.keys() - _names(history, "replayed"), key=calls.first.__getitem__)
     return Rewound(kept, tuple(name for name in names if name in cut.kept),
                    tuple(name for name in names if name in cut.again),
                    tuple(name for name in calls.takes if name in cut.again))
 
 
-def named(history: Mapping[str, bytes], prefix: str) -> dict[str, bytes]:
-    """Return the entries with a prefix, by the rest of their names."""
-    return {entry.removeprefix(prefix): data for entry, data in history.items() if data and entry.startswith(prefix)}
+def _names(history: Mapping[str, bytes], outcome: Outcome) -> list[str]:
+    return [name for prefix, wait in WAITS.items() if wait.outcome == outcome for name in named(history, prefix)]
 
 
 def open_children(history: Mapping[str, bytes]) -> dict[str, str]:
@@ -102,12 +96,12 @@ class _Calls:
         self.positions = {entry: position for position, entry in enumerate(history)}
         ends = [(_call_of(entry), position) for entry, position in self.positions.items()
                 if not entry.startswith(OURS) or entry.startswith(history_format.FAILED)]
-        attempts, starts = self._earliest(_ATTEMPTS), self._earliest((*_WAITS, *_STARTS))
+        attempts, starts = self._earliest(_ATTEMPTS), self._earliest(tuple(WAITS))
         self.first = attempts | starts | dict(reversed(ends))
         self.last = attempts | starts | dict(ends)
         self.ended = {name for name, _ in ends}
         self.unfinished = attempts.keys() - starts.keys() - self.ended
-        self.takes = list(named(history, history_format.TAKE))
+        self.takes = _names(history, "carried")
         while self.takes and (self.takes[-1] not in history or history_format.MISSED + self.takes[-1] in history):
             self.takes.pop()
         self.races: dict[str, str] = {}

@@ -7,6 +7,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.checks import DELAY_MAX_S
+from callboard.core.durable.primitives import WORDING
 from callboard.core.durable.steps import WaitKind
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState
@@ -25,7 +26,6 @@ _ENDLESS_MS: Final = round(DELAY_MAX_S - 86_400) * 1000
 NAMED_MAX: Final = 8
 """The maximum number of waits that one sentence names."""
 _DESCRIBED_MAX: Final = 3
-_CODES: Final = {WaitKind.TIME: "asleep", WaitKind.EVENT: "event", WaitKind.JOB: "run", WaitKind.MESSAGE: "message"}
 
 
 # A job's sleep state and wake time, derived from its record. Waiting for an event or a job also counts as sleep.
@@ -84,18 +84,14 @@ class Sleeper(NamedTuple):
 
     def describe(self, awaited: Awaited) -> str:
         """Return the words for one of its waits."""
-        if awaited.what is WaitKind.EVENT:
-            return f"the event {awaited.name}"
-        if awaited.what is WaitKind.MESSAGE:
-            return f"messages ({awaited.name!r})"
         if awaited.what is WaitKind.JOB and awaited.mailbox_id == self.job.id:
             return f"the compensations of {awaited.name}"
-        if awaited.what is WaitKind.JOB:
-            progress = self.progress.get(awaited.mailbox_id)
-            return f"its run {awaited.name!r}" + (f" ({progress})" if progress else "")
-        if awaited.name in self.attempts:
+        if awaited.what is WaitKind.TIME and awaited.name in self.attempts:
             return f"attempt {self.attempts[awaited.name] + 1:,} of its step {awaited.name!r}"
-        return f"{'the end of its sleep' if len(self.waits) == 1 else 'its timer'} {awaited.name!r}"
+        if awaited.what is WaitKind.TIME and len(self.waits) != 1:
+            return f"its timer {awaited.name!r}"
+        progress = self.progress.get(awaited.mailbox_id) if awaited.what is WaitKind.JOB else None
+        return WORDING[awaited.what].noun.format(name=awaited.name) + (f" ({progress})" if progress else "")
 
 
 def send_command(mailbox_id: str, name: str) -> str:
@@ -119,29 +115,18 @@ def describe_asleep(one: Sleeper, now_ms: int, who: str = "it", *, hints: bool =
         return "waking", f"{who} waited for {what}, and {how}: the leader wakes it within seconds"
     if len(one.waits) > 1:
         kinds = {each.what for each in one.waits}
-        return _CODES[WaitKind.EVENT if WaitKind.EVENT in kinds
-                      else max(kinds)], f"{who} {_several(one, awaited, now_ms, hints=hints)}"
-    since = span(max(0, now_ms - awaited.since_ms))
-    left = "" if awaited.until_ms is None else span(awaited.until_ms - now_ms)
-    expires = _expires(one.job, awaited, now_ms)
+        kind = WaitKind.EVENT if WaitKind.EVENT in kinds else max(kinds)
+        return WORDING[kind].code, f"{who} {_several(one, awaited, now_ms, hints=hints)}"
+    wording = WORDING[awaited.what]
+    text = wording.without_deadline if awaited.until_ms is None else wording.with_deadline
     if awaited.what is WaitKind.TIME and awaited.name in one.attempts:
-        text = f"waits for {what}, which is due in {left}{expires}"
-    elif awaited.what is WaitKind.TIME:
-        text = f"has slept for {since} ({awaited.name!r}), and wakes up in {left}{expires}"
-    elif awaited.what is WaitKind.JOB and awaited.mailbox_id == one.job.id:
-        text = f"has waited for {what} for {since}{expires}"
-    elif awaited.what is WaitKind.MESSAGE:
-        end = f", and goes on in {left} at the latest" if left else ", without a deadline"
-        hint = f"; `callboard post {shlex.quote(awaited.mailbox_id)} VALUE` posts one" * hints
-        text = f"has waited for {what} for {since}{end}{expires}{hint}"
-    elif awaited.what is WaitKind.JOB:
-        hint = f"; `callboard why {shlex.quote(awaited.mailbox_id)}` says what that waits for" * hints
-        text = f"has waited for {what} for {since}{expires}{hint}"
-    else:
-        end = f"; if none comes within {left}, it goes on without" if left else ", without a deadline"
-        hint = f"; `{send_command(awaited.mailbox_id, awaited.name)}` sends it" * hints
-        text = f"has waited for {what} for {since}{end}{expires}{hint}"
-    return _CODES[awaited.what], f"{who} {text}"
+        text = "waits for {noun}, which is due in {left}"
+    text += _expires(one.job, awaited, now_ms)
+    if hints and wording.hint and (awaited.what, awaited.mailbox_id) != (WaitKind.JOB, one.job.id):
+        text += f"; {wording.hint}"
+    return wording.code, f"{who} " + text.format(
+        noun=what, name=awaited.name, id=shlex.quote(awaited.mailbox_id), since=span(max(0, now_ms - awaited.since_ms)),
+        left=span((awaited.until_ms or now_ms) - now_ms), send=send_command(awaited.mailbox_id, awaited.name))
 
 
 def _several(one: Sleeper, nearest: Awaited, now_ms: int, *, hints: bool) -> str:
@@ -154,10 +139,11 @@ def _several(one: Sleeper, nearest: Awaited, now_ms: int, *, hints: bool) -> str
         f"; the nearest deadline ({nearest.name!r}) is in {span(nearest.until_ms - now_ms)}")
     sends = " or ".join(f"`{send_command(each.mailbox_id, each.name)}`"
                         for each in named if each.what is WaitKind.EVENT)
-    children = f"; `callboard job {shlex.quote(one.job.id)}` lists its children" * (things[-1].what is WaitKind.JOB)
-    commands = f"; {sends} sends an event" * bool(sends) + children
-    return (f"has waited for {', '.join(first)}{' and ' * bool(first)}{last} for {since}{end}"
-            f"{_expires(one.job, nearest, now_ms)}{commands * hints}")
+    commands = f"; {sends} sends an event" if hints and sends else ""
+    if hints and things[-1].what is WaitKind.JOB:
+        commands += f"; `callboard job {shlex.quote(one.job.id)}` lists its children"
+    listed = f"{', '.join(first)} and {last}" if first else last
+    return f"has waited for {listed} for {since}{end}{_expires(one.job, nearest, now_ms)}{commands}"
 
 
 def _expires(job: JobRecord, awaited: Awaited, now_ms: int) -> str:

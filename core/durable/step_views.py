@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.codec import decode
+from callboard.core.durable import history_format as keys
 from callboard.core.durable.agent_steps import readable_result
 from callboard.core.durable.attempt_records import attempt_in
-from callboard.core.durable.history_format import DONE_AT, failed_attempts, steps_and_waits
+from callboard.core.durable.history_format import Begun, StepRecord, begun_of, numbers_of, tries_of
+from callboard.core.durable.primitives import PRIMITIVES, WAITS
+from callboard.core.durable.steps import OURS
 from callboard.core.errors import CodecError, ResultLost
-from callboard.core.execution.result import reference_in
+from callboard.core.execution.result import decode_result, reference_in
 from callboard.core.lifecycle import LIVE
 from callboard.core.monitoring.previews import MASKED, preview
 from callboard.core.records import JobState
@@ -25,7 +30,6 @@ if TYPE_CHECKING:
 
 AGENT_KINDS: Final = frozenset({"model", "tool", "agent"})
 PREVIEW_MAX: Final = 100_000
-_KINDS: Final = {"run": "child", "undo": "compensation"}
 
 
 class StepError(NamedTuple):
@@ -173,9 +177,10 @@ def history_steps(job: JobRecord, stored: Mapping[str, bytes], entries: Sequence
                            key=lambda pair: (pair[0] == "done", pair[1].error is not None))
         view = StepView(entry.name, state, (), always=False, jobs=1, done=int(state == "done"),
                         failed=int(state == "failed"), _read=partial(result, entry),
-                        kind=_KINDS.get(entry.what, entry.what), label=entry.name,
+                        kind=PRIMITIVES[entry.what].view_kind, label=entry.name,
                         errors=(StepError(entry.attempts or 1, *entry.error),) if entry.error else ())
-        done = [attempt_in(data)] if entry.state != "unawaited" and (data := stored.get(DONE_AT + entry.name)) else []
+        data = stored.get(keys.DONE_AT + entry.name)
+        done = [attempt_in(data)] if data and entry.state != "unawaited" else []
         if done and (large := reference_in(stored.get(entry.name, b""))):
             view = replace(view, large_result_bytes=large.size_bytes)
         steps.append(HistoryStep(_with_attempts(view, [*failures.get(entry.name, ()), *done]) if entry.what == "step"
@@ -213,3 +218,80 @@ def _with_wait(view: StepView, group: Sequence[Entry], last: Entry, done: Sequen
     return replace(view, started_ms=first.at_ms, child=first.child or None,
                    answered_by=last.reply.by, reason=last.reply.reason,
                    finished_ms=max(ended_ms, first.at_ms or 0) if view.done and ended_ms else None)
+
+
+def failed_attempts(history: Mapping[str, bytes]) -> dict[str, list[AttemptRecord]]:
+    """Return the failed attempts of each step, oldest first. Raises CodecError."""
+    found: dict[str, list[AttemptRecord]] = {}
+    for entry, data in history.items():
+        if data and entry.startswith(keys.ATTEMPT):
+            found.setdefault(_name_in(entry, keys.ATTEMPT), []).append(attempt_in(data))
+    return found
+
+
+def steps_and_waits(history: Mapping[str, bytes]) -> list[StepRecord]:
+    """Return a job's steps and waits in the order in which it reached them. Raises CodecError."""
+    found: list[StepRecord] = []
+    failures = failed_attempts(history)
+    attempts = {_name_in(name, keys.TRIES): numbers_of(data)[0] for name, data in history.items()
+                if data and name.startswith(keys.TRIES)}
+    attempts |= {name: max(records[-1].number, attempts.get(name, 0)) for name, records in failures.items()}
+    for name, data in history.items():
+        if name.startswith(keys.ATTEMPT):
+            for last in failures.pop(step := _name_in(name, keys.ATTEMPT), [])[-1:]:
+                found.append(StepRecord("step", step, Begun(last.ended_ms), done=False, attempts=last.number,
+                                        error=last.error[:2] if last.error else None, is_unfinished=True))
+        elif name.startswith(OURS):
+            found += _own_entry(history, name, data) if data else []  # an empty entry was dropped
+        elif _kind_of(history, name) == "step":
+            at = history.get(keys.DONE_AT + name)
+            found.append(StepRecord("step", name, Begun(attempt_in(at).ended_ms if at else 0), done=True,
+                                    attempts=attempts.get(name, 0)))
+    settled = {step.name for step in found if not step.is_unfinished}
+    return [step for step in found if not step.is_unfinished or step.name not in settled]
+
+
+def _own_entry(history: Mapping[str, bytes], entry: str, data: bytes) -> list[StepRecord]:
+    prefix, _, name = entry.partition(" ")
+    if wait := WAITS.get(f"{prefix} "):
+        done = wait.has_result and bool(history.get(name))
+        winner = None if history.get(keys.MISSED + name) else ""
+        return [StepRecord(wait.name, name, begun_of(data), done=done,
+                           winner=_winner_in(history[name]) if done and wait.name == "first" else winner)]
+    if entry.startswith(keys.FAILED):
+        name = _name_in(entry, keys.FAILED)
+        return [StepRecord(_kind_of(history, name), name, Begun(0), done=False, error=_error_in(data))]
+    if entry.startswith(keys.TRIES):
+        name, (attempts, due_ms, error, _) = _name_in(entry, keys.TRIES), tries_of(data)
+        if name not in history and not history.get(keys.FAILED + entry.removeprefix(keys.TRIES)):
+            return [StepRecord("step", name, Begun(0, due_ms), done=False, attempts=attempts, error=error)]
+    return []
+
+
+def _name_in(entry: str, prefix: str) -> str:
+    """Return the name in a call's key, which begins with a number."""
+    return entry.removeprefix(prefix).partition(" ")[2]
+
+
+def _kind_of(history: Mapping[str, bytes], name: str) -> str:
+    return next((wait.name for prefix, wait in WAITS.items() if wait.has_result and prefix + name in history), "step")
+
+
+def _winner_in(data: bytes) -> str | None:
+    with suppress(CodecError, ResultLost):  # a large result is not read for a list
+        match decode_result(data):
+            case [str() | None as key, *_]:
+                return key
+            case _:
+                pass
+    return ""
+
+
+def _error_in(data: bytes) -> tuple[str, str]:
+    """Return the class name and text of a stored failure, without rebuilding it."""
+    found: Any = decode(data)
+    match found:
+        case [[str(kind), *_], str(text), *_]:
+            return kind.rpartition(":")[2].rpartition(".")[2], text
+        case _:
+            raise CodecError("a failure that the job has caught can't be read: another program has written it")

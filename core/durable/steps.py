@@ -39,7 +39,11 @@ class WaitKind(IntEnum):
     TIME = 0
     EVENT = 1
     JOB = 2
-    MESSAGE = 3  # stored as an EVENT, so that a leader of version 1.0 wakes the job
+    MESSAGE = 3
+
+
+AS_EVENTS: Final = {WaitKind.MESSAGE: f"{OURS}take "}
+"""The kinds that are stored as an EVENT with this prefix to its name, so that a leader of any version wakes the job."""
 
 
 class FlowOfRun(Protocol):

@@ -7,11 +7,12 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.durable.primitives import drop_sagas
 from callboard.core.erasure.entries import PAGE, rewrite_entries
 from callboard.core.erasure.keys import KeySearch
 from callboard.core.erasure.report import EraseReport
 from callboard.core.erasure.search import JobSearch
-from callboard.core.erasure.traces import Traces, drop_sagas, erase_caches, wake_parents
+from callboard.core.erasure.traces import Traces, erase_caches, wake_parents
 from callboard.core.errors import NotFound, UsageError
 from callboard.core.execution.file_owners import FOREIGN, foreign_files
 from callboard.core.execution.large_results import files_of

@@ -6,25 +6,14 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.celery_broker.revoked import REVOKED
 from callboard.core.cluster.broadcasts import MESSAGE
-from callboard.core.durable import approvals
 from callboard.core.durable.events import waiter_of
+from callboard.core.durable.primitives import PRIMITIVES
 from callboard.core.durable.wakeups import WakeSnapshot, is_on_its_way, wake_up
 from callboard.core.erasure.entries import PAGE, all_entries, rewrite_entries
 from callboard.core.execution import large_results
 from callboard.core.execution.large_results import LARGE, files_of, kept_in
 from callboard.core.kv.compare_and_set import move_guard
-from callboard.core.kv.kinds import (
-    AWAITS,
-    CAUSES,
-    CELERY_CHORD,
-    CELERY_RESULT,
-    EVENT,
-    REFUSED,
-    REPLACING,
-    SAGA,
-    UNDO,
-    WAKES,
-)
+from callboard.core.kv.kinds import AWAITS, CAUSES, CELERY_CHORD, CELERY_RESULT, EVENT, REPLACING, WAKES
 from callboard.core.kv.values import ByIds, Change, Drop, Sweep
 from callboard.core.limits.serial import KEPT
 from callboard.core.limits.stored_admission import ADMISSION_GUARD, HOLDS, RELOAD, TURN, holds_of
@@ -46,14 +35,6 @@ if TYPE_CHECKING:
     from callboard.core.records import JobChange
 
 _FEED_PAGE: Final = 10_000
-
-
-def drop_sagas(store: JobStore, job_ids: Sequence[str]) -> None:
-    """Delete the jobs' compensations, so that their ends start none."""
-    for part in in_parts(job_ids, PAGE):
-        if found := store.read_entries([ByIds(SAGA, part)]).entries[0]:
-            store.apply_changes([Change([Drop(SAGA, entry.id), Sweep(UNDO, entry.id), Drop(REFUSED, entry.id)])
-                                 for entry in found])
 
 
 def wake_parents(store: JobStore, found: JobSearch) -> set[str]:
@@ -103,14 +84,14 @@ class Traces:
     def erase(self) -> None:
         """Delete the traces. The jobs must have ended."""
         store, ids = self._store, sorted(self._ids)
-        drop_sagas(store, ids)
+        for primitive in PRIMITIVES.values():
+            primitive.erase(store, ids)
         self._erase_large_results()
         self._erase_waits()
         feed = self.feed()
         for part in in_parts(ids, PAGE):
             self._release_keys(part)
-            store.apply_changes([Change([drop for job_id in part
-                                         for drop in (*approvals.drops(job_id), Drop(REPLACING, job_id))])])
+            store.apply_changes([Change([Drop(REPLACING, job_id) for job_id in part])])
         for items in in_parts(feed):
             store.apply_changes([*(Change(acks=[one.n]) for one in items), Change(feed_items=RELOAD)])
         for part in in_parts(ids, PAGE):  # after the feed, from which the leader would write a plan again

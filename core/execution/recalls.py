@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import decode, encode
-from callboard.core.durable import inbox
+from callboard.core.durable.primitives import PRIMITIVES
 from callboard.core.errors import CodecError
 from callboard.core.kv.values import Change, Drop, InList, Move, Put, Sweep
 from callboard.core.lifecycle import LIVE, Event
@@ -83,7 +83,8 @@ def purge(store: JobStore, queue: str, tenant: str | None, on_progress: Progress
     # Read before too: a job that a node or the leader sends back meanwhile may land behind the scan.
     ids = _on_their_way(store, queue, tenant)
     debounced, unreadable = debounce.purge(store, queue, tenant)
-    inbox.purge(store, queue, tenant)
+    for primitive in PRIMITIVES.values():
+        primitive.purge(store, queue, tenant)
     processes = [job.id for job in _running(store, None) if job.id.startswith(CHILD)] if tenant is None else []
     rows = store.purge(queue, on_progress, tenant=tenant, spared=set(map(flow_of, processes)))
     jobs = [job for job in _records(store, ids | _on_their_way(store, queue, tenant))

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from callboard.core.durable.events import NO_REPLY, Reply
+from callboard.core.durable.primitives import PRIMITIVES
 from callboard.core.durable.sleepers import is_asleep, wakes_ms
 from callboard.core.errors import CodecError, ResultLost
 from callboard.core.leader.unroutable import is_unroutable
@@ -22,9 +23,6 @@ if TYPE_CHECKING:
     from callboard.core.durable.history_format import StepRecord
     from callboard.core.durable.job_warnings import JobWarning
     from callboard.core.records import JobRecord, RunRecord, Token
-
-_OPEN_STATES: Final = {"event": "awaited", "first": "awaited", "take": "awaited", "undo": "registered",
-                       "step": "retrying"}
 
 
 class Entry(NamedTuple):
@@ -108,7 +106,7 @@ def _entry(did: StepRecord) -> Entry:
     elif did.is_unfinished:
         state = "failed"
     else:
-        state = "caught" if did.error and not did.attempts else _OPEN_STATES.get(did.what, "begun")
+        state = "caught" if did.error and not did.attempts else PRIMITIVES[did.what].open_state
     return Entry(did.begun.since_ms or None, did.what, did.name, state, did.begun.until_ms, did.begun.child,
                  attempts=did.attempts, error=did.error, winner=did.winner or "")
 

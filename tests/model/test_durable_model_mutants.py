@@ -14,6 +14,7 @@ from callboard.backends.durable.value_buffer import ValueBuffer
 from callboard.backends.executors.runs.job_runner import Run
 from callboard.core.durable import ending, restarts
 from callboard.core.durable.events import Receiver
+from callboard.core.durable.primitives import PRIMITIVES
 from callboard.core.leader import retry_now
 from callboard.core.scheduling import replace
 
@@ -23,6 +24,10 @@ SEEDS = range(3000)
 
 def skip(*_, **__):
     """Stand in for a check that was removed."""
+
+
+def events_without(cell):
+    return PRIMITIVES | {"event": PRIMITIVES["event"]._replace(**{cell: lambda *_: []})}
 
 
 MUTANTS = {
@@ -48,8 +53,8 @@ MUTANTS = {
     "value: it is never stored": (ValueBuffer, "commit", skip),
     "replace: the old job goes on": (replace, "decide", skip),
     "replace: a retry revives the old job": (retry_now, "check_not_replaced", skip),
-    "restart: a rerun keeps its answers": (restarts, "_drop_events", lambda _: []),
-    "restart: a fork loses its answers": (restarts, "_copy_events", lambda *_: []),
+    "restart: a rerun keeps its answers": (restarts, "PRIMITIVES", events_without("rerun")),
+    "restart: a fork loses its answers": (restarts, "PRIMITIVES", events_without("fork")),
     "restart: the stream is not rolled back": (restarts, "_roll_back_stream", lambda _: restarts.Change()),
     "restart: undone steps are kept": (restarts, "_refusal_by_entries", lambda _: ""),
 }
