@@ -12,6 +12,7 @@ from reference_page import OPTIONS_HEAD, options_table, reference_page
 
 from callboard.backends.interpreter.patches import PATCHES
 from callboard.cli.starters import container, unit
+from callboard.core.durable.job_warnings import WARNINGS
 
 HERE = Path(__file__).parent
 
@@ -27,7 +28,7 @@ def with_rows(text: str, head: str, rows: list[tuple[str, ...]]) -> str:
     """Return a page in which the table under this head has these rows."""
     start = text.index(head)
     lines = [head, "|---" * len(rows[0]) + "|", *(f"| {' | '.join(row)} |" for row in rows)]
-    return text[:start] + "\n".join(lines) + text[text.index("\n\n", start):]
+    return text[:start] + "\n".join(lines) + ("".join(text[start:].partition("\n\n")[1:]) or "\n")
 
 
 def patches_page() -> str:
@@ -36,6 +37,15 @@ def patches_page() -> str:
              "; ".join(f"`{target.replace(':', '.')}.{'`, `'.join(names)}`" for target, names in patch.targets.items()))
             for name, patch in PATCHES.items()]
     return with_rows((HERE / "patches.md").read_text(), "| patch | purpose | if disabled | functions |", rows)
+
+
+def warnings_page() -> str:
+    """Return the page with the current tables of warnings."""
+    text, rules = (HERE / "warnings.md").read_text(), [(f"`{code}`", rule) for code, rule in WARNINGS.items()]
+    text = with_rows(text, "| warning | the job |", [(code, rule.refuses) for code, rule in rules if rule.refuses])
+    text = with_rows(text, "| warning | cause |", [(code, rule.warns) for code, rule in rules if rule.warns])
+    return with_rows(text, "| a strict job | other jobs get the warning |", [
+        (rule.strict, ", ".join(filter(None, (code, rule.remark)))) for code, rule in rules if rule.strict])
 
 
 def example_unit() -> str:
@@ -50,7 +60,7 @@ def example_container() -> str:
 
 
 PAGES = {"jobs-reference.md": jobs_page, "reference.md": reference_page, "internals/lifecycle.md": document,
-         "patches.md": patches_page,
+         "patches.md": patches_page, "warnings.md": warnings_page,
          "../examples/deployment/callboard.service": example_unit,
          "../examples/deployment/Containerfile": example_container}
 

@@ -1,4 +1,4 @@
-"""The manual's tables of warnings have the codes that the source gives to jobs, and no others."""
+"""The table of warnings has the codes that the source gives to jobs, and is right about which refuse a strict one."""
 
 from __future__ import annotations
 
@@ -7,15 +7,21 @@ from typing import get_args
 
 from kit import ROOT
 
-from callboard.core.durable.events import REUSED
-from callboard.core.durable.job_warnings import WarningCode
+from callboard.core.durable.job_warnings import WARNINGS, WarningCode
 
-GIVEN = re.compile(
-    r'(?:(?:warn|add_warning|JobWarning)\(\s*|store_warning\(\S+ |"job\.warning", \{"code": )"([a-z_]+)",')
-LISTED = re.compile(r"\| `([a-z_]+)`(?:,| \|)")
+REFUSING = re.compile(r'warn\(\s*"([a-z_]+)",')
+OTHERS = re.compile(r'(?:(?:add_warning|JobWarning)\(\s*|store_warning\(\S+ |"job\.warning", \{"code": )"([a-z_]+)",')
 
 
-def test_the_page_lists_exactly_the_warnings_of_the_source():
-    sources = [path for part in ("core", "actors", "backends", "bootstrap") for path in (ROOT / part).rglob("*.py")]
-    given = {REUSED, *(code for path in sources for code in GIVEN.findall(path.read_text()))}
-    assert set(LISTED.findall((ROOT / "docs" / "warnings.md").read_text())) == given == set(get_args(WarningCode))
+def test_each_code_has_a_row():
+    assert {code for code, rule in WARNINGS.items() if rule.refuses or rule.warns or rule.strict} == set(
+        get_args(WarningCode))
+
+
+def test_the_source_gives_each_warning_as_its_row_says():
+    source = "".join(path.read_text() for part in ("core", "actors", "backends", "bootstrap")
+                     for path in (ROOT / part).rglob("*.py")).replace("(REUSED,", '("event_reused",')
+    assert set(REFUSING.findall(source)) == {code for code, rule in WARNINGS.items() if rule.refuses}
+    # The row of `arguments_changed` has both cases in one cell.
+    assert set(OTHERS.findall(source)) == {
+        "arguments_changed", *(code for code, rule in WARNINGS.items() if rule.warns or rule.strict)}
