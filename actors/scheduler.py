@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.actors.framework.base import ELECTOR, Parts, handles
 from callboard.actors.leader.leadership import Leadership
+from callboard.actors.leader.tasks import run_tasks
 from callboard.core.errors import CodecError, Fenced, InvalidSchedule, QueueFull, StoreError, TermRefused, Unavailable
 from callboard.core.messages import Begin, Hello, Hold, Lead, PollDue, StepDown
 from callboard.core.scheduling.debounce import release_due
@@ -70,7 +71,7 @@ class Scheduler(Leadership):
             return
         wait_s = self.parts.config.schedule_poll_s
         try:
-            wait_s = min(self._fire_due(), self._release_due(), self._settle_replaced())
+            wait_s = run_tasks(self, ("Scheduler", PollDue))
             self._store_away = False
         except (Fenced, StoreError):
             self._epoch = None  # the Dispatcher meets the same refusal and reports it; StepDown follows
@@ -80,7 +81,8 @@ class Scheduler(Leadership):
                 self.emit("scheduler.store_away", error=str(error))
         self.later(max(wait_s, 0.005), PollDue())
 
-    def _fire_due(self) -> float:
+    def fire_cron(self) -> float:
+        """Push the jobs of the cron entries that are due."""
         epoch = self._begin()
         rows = self.parts.store.schedules()
         if not rows:
@@ -109,7 +111,8 @@ class Scheduler(Leadership):
                 self.emit("scheduler.skipped", schedule=schedule, ticks=decision.missed)
         return min(wait_s, self.parts.config.schedule_poll_s) if void else wait_s
 
-    def _release_due(self) -> float:
+    def release_debounced(self) -> float:
+        """Push the debounced jobs that are due."""
         if not self._trusted():
             return self.parts.config.schedule_poll_s
         next_s, stuck = release_due(self.parts.store, self._begin())
@@ -121,7 +124,8 @@ class Scheduler(Leadership):
             return NOTHING_S
         return next_s and min(max(next_s, DEBOUNCED_S), REST_S)
 
-    def _settle_replaced(self) -> float:
+    def settle_replaced(self) -> float:
+        """Cancel the jobs that newer ones replace."""
         is_done = self._trusted() and not settle_all(self.parts.store, self._begin())
         return NOTHING_S if is_done else self.parts.config.schedule_poll_s
 

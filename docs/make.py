@@ -10,6 +10,10 @@ from pathlib import Path
 from lifecycle_page import document
 from reference_page import OPTIONS_HEAD, options_table, reference_page
 
+from callboard.actors.dispatcher import Dispatcher
+from callboard.actors.leader.pruner import Pruner
+from callboard.actors.leader.tasks import TASKS
+from callboard.actors.scheduler import Scheduler
 from callboard.backends.interpreter.patches import PATCHES
 from callboard.cli.starters import container, unit
 from callboard.core.durable.job_warnings import WARNINGS
@@ -48,6 +52,14 @@ def warnings_page() -> str:
         (rule.strict, ", ".join(filter(None, (code, rule.remark)))) for code, rule in rules if rule.strict])
 
 
+def tasks_page() -> str:
+    """Return the page with the current list of the leader's tasks."""
+    owners = {owner.__name__: owner for owner in (Dispatcher, Pruner, Scheduler)}
+    rows = [(f"`{timer.__name__}`", f"`{owner}.{task}`", getattr(owners[owner], task).__doc__)
+            for (owner, timer), tasks in TASKS.items() for task in tasks]
+    return with_rows((HERE / "internals/leader-tasks.md").read_text(), "| timer | task | work |", rows)
+
+
 def example_unit() -> str:
     """Return the text of examples/deployment/callboard.service."""
     return unit("callboard", "/srv/myapp", "/srv/myapp/venv/bin/callboard",
@@ -60,7 +72,7 @@ def example_container() -> str:
 
 
 PAGES = {"jobs-reference.md": jobs_page, "reference.md": reference_page, "internals/lifecycle.md": document,
-         "patches.md": patches_page, "warnings.md": warnings_page,
+         "patches.md": patches_page, "warnings.md": warnings_page, "internals/leader-tasks.md": tasks_page,
          "../examples/deployment/callboard.service": example_unit,
          "../examples/deployment/Containerfile": example_container}
 

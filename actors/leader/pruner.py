@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.actors.framework.base import DISPATCHER
 from callboard.actors.leader.inboxes import InboxSweep
+from callboard.actors.leader.tasks import run_tasks
 from callboard.core.celery_broker.results import sweep_results
 from callboard.core.durable import approvals
 from callboard.core.durable.refusals import refused_among
@@ -22,6 +23,7 @@ from callboard.core.kv.kinds import KINDS
 from callboard.core.kv.values import Change, Sweep
 from callboard.core.leader import batch_size
 from callboard.core.leader.check_budget import SweepBudget
+from callboard.core.messages import PruneDue
 from callboard.core.monitoring.store_health import ASK_LAG, health_with, lag_change
 from callboard.core.storage import tags
 from callboard.core.storage.prune_scan import PruneScan, Spared
@@ -34,9 +36,6 @@ if TYPE_CHECKING:
     from callboard.actors.framework.base import Parts
     from callboard.core.kv.values import KvEntry
     from callboard.core.records import Epoch
-
-    _Task = Callable[["_Pass"], float]
-    """Does one batch of work, and returns the seconds until its next."""
 
 _FIRST: Final = 20
 """Job batches in the first tag sweep. Each has up to 500 jobs."""
@@ -146,63 +145,6 @@ class LargeResults:
         self._parts.emit(DISPATCHER, "dispatcher.files_stay", files=len(over), error=why)
 
 
-class AgedEntries:
-    """The cleaner of the kinds that end by age. Their writers keep them few, but leave the last ones."""
-
-    def __init__(self, parts: Parts) -> None:
-        """Schedule the first sweep."""
-        self._parts = parts
-        self._at_s = parts.clock.boot_s() + CHECK_S
-
-    def remove(self, epoch: Epoch) -> float:
-        """Sweep if due, and ask for no pass of its own. Store errors propagate."""
-        if (now_s := self._parts.clock.boot_s()) >= self._at_s:
-            self._at_s, now_ms = now_s + _AGED_S, self._parts.store.store_now_ms()
-            sweeps = [Sweep(name, last=now_ms - kind.ttl_ms, prefix=True)
-                      for name, kind in KINDS.items() if kind.ttl_ms is not None]
-            self._parts.store.apply_changes([Change(sweeps)], epoch)
-        return math.inf
-
-
-class StoreWatch:
-    """The leader's record of pruning that lags, its log of store warnings, and its removal of unused queues."""
-
-    def __init__(self, parts: Parts) -> None:
-        """Schedule the first checks."""
-        self._parts = parts
-        self._behind: tuple[Epoch, int] | None = None
-        self._check_at_s = -math.inf
-        self._queues_at_s = parts.clock.boot_s() + CHECK_S
-        self._warned_s: dict[str, float] = {}
-
-    def check(self, epoch: Epoch, lag: Sequence[KvEntry], now_ms: int, unreadable_rules: int,
-              refused: Sequence[KvEntry] = ()) -> None:
-        """Run the checks that are due. It is called before each batch, so that failing batches count as a lag."""
-        store, now_s = self._parts.store, self._parts.clock.boot_s()
-        if self._behind is None or self._behind[0] != epoch:
-            self._behind = epoch, now_ms
-        if now_s < self._check_at_s:
-            return
-        self._check_at_s = now_s + CHECK_S
-        if not lag and now_ms - (since_ms := self._behind[1]) >= CHECK_S * 1000:
-            store.apply_changes([lag_change(since_ms)], epoch)
-        for one in health_with(store, lag, now_ms, unreadable_rules, refused).warnings():
-            if now_s - self._warned_s.get(one.kind, -math.inf) >= _WARN_AGAIN_S:
-                self._warned_s[one.kind] = now_s
-                self._parts.emit(DISPATCHER, "dispatcher.store_warning", kind=one.kind, warning=one.text)
-        if now_s >= self._queues_at_s:
-            self._queues_at_s = now_s + _QUEUES_S
-            if queues := drop_unused(store, epoch):
-                self._queues_at_s = now_s
-                self._parts.emit(DISPATCHER, "dispatcher.queues_removed", queues=queues)
-
-    def caught_up(self, epoch: Epoch, lag: Sequence[KvEntry]) -> None:
-        """Record that nothing more is due."""
-        self._behind = None
-        if lag:
-            self._parts.store.apply_changes([lag_change(None)], epoch)
-
-
 class _Pass(NamedTuple):
     """What the pruner has read for one pass over its tasks."""
 
@@ -211,12 +153,8 @@ class _Pass(NamedTuple):
     retention_s: float
     lag: Sequence[KvEntry]
     cursor: Sequence[KvEntry]
-    tags_due: bool
-
-
-def _paced(parts: Parts, sweep_page: Callable[[Epoch], tuple[bool, bool]]) -> _Task:
-    pacer = SweepPacer(parts, CHECK_S)
-    return lambda now: pacer.run(partial(sweep_page, now.epoch))
+    first_tags: Sequence[KvEntry]
+    refused: Sequence[KvEntry]
 
 
 class Pruner:
@@ -233,34 +171,76 @@ class Pruner:
         self._tags = TagSweep(parts)
         self._large = LargeResults(parts)
         self._scan = PruneScan()
-        self._watch = StoreWatch(parts)
-        aged = AgedEntries(parts)
-        self._tasks: Sequence[_Task] = (
-            self._prune_and_watch,
-            lambda now: aged.remove(now.epoch),
-            lambda now: self._expire_states(now.epoch, now.cursor, now.time_ms),
-            lambda now: self._large.remove(now.epoch, now.retention_s),
-            lambda now: self._tags.remove(now.epoch, now.retention_s) if now.tags_due else math.inf,
-            _paced(parts, lambda epoch: sweep_results(parts.store, epoch)),
-            _paced(parts, InboxSweep(parts).check),
-            _paced(parts, self._sweep_approvals),
-        )
+        self._inboxes = InboxSweep(parts)
+        self._celery_pacer, self._inbox_pacer, self._approval_pacer = (SweepPacer(parts, CHECK_S) for _ in range(3))
+        self._behind: tuple[Epoch, int] | None = None
+        self._watch_at_s = -math.inf
+        self._queues_at_s = self._aged_at_s = parts.clock.boot_s() + CHECK_S
+        self._warned_s: dict[str, float] = {}
 
     def prune(self, epoch: Epoch) -> float:
         """Run each task once, and return the seconds until the next is due. Raises like `LeaderStore.prune`."""
         found = self._parts.store.read_entries([ASK_RULES, ASK_LAG, ASK_CURSOR, tags.ASK_FIRST, ASK_REFUSED])
         rules, lag, cursor, first_tags, refused = found.entries
         self._spare(refused, found.now_ms)
-        settings = self._scan.settings = settings_in(rules)
-        retention_s = settings.shortest_s
-        self._watch.check(epoch, lag, found.now_ms, settings.unreadable, refused)
-        now = _Pass(epoch, found.now_ms, retention_s, lag, cursor, tags.is_due(first_tags, found.now_ms, retention_s))
-        return min(self._parts.config.prune_s, retention_s / 2, *[task(now) for task in self._tasks])
+        self._scan.settings = settings_in(rules)
+        now = _Pass(epoch, found.now_ms, self._scan.settings.shortest_s, lag, cursor, first_tags, refused)
+        return min(self._parts.config.prune_s, now.retention_s / 2, run_tasks(self, ("Pruner", PruneDue), now))
 
-    def _prune_and_watch(self, now: _Pass) -> float:
-        if (pause_s := self._prune_jobs(now.epoch)) == math.inf:
-            self._watch.caught_up(now.epoch, now.lag)
-        return pause_s
+    def watch_store(self, now: _Pass) -> float:
+        """Record that pruning lags, and log the store's warnings. It comes first, so failing batches count as a lag."""
+        store, now_s = self._parts.store, self._parts.clock.boot_s()
+        if self._behind is None or self._behind[0] != now.epoch:
+            self._behind = now.epoch, now.time_ms
+        if now_s < self._watch_at_s:
+            return math.inf
+        self._watch_at_s = now_s + CHECK_S
+        if not now.lag and now.time_ms - (since_ms := self._behind[1]) >= CHECK_S * 1000:
+            store.apply_changes([lag_change(since_ms)], now.epoch)
+        for one in health_with(store, now.lag, now.time_ms, self._scan.settings.unreadable, now.refused).warnings():
+            if now_s - self._warned_s.get(one.kind, -math.inf) >= _WARN_AGAIN_S:
+                self._warned_s[one.kind] = now_s
+                self._parts.emit(DISPATCHER, "dispatcher.store_warning", kind=one.kind, warning=one.text)
+        return math.inf
+
+    def remove_queues(self, now: _Pass) -> float:
+        """Remove the queues that nothing uses."""
+        if (now_s := self._parts.clock.boot_s()) >= self._queues_at_s:
+            self._queues_at_s = now_s + _QUEUES_S
+            if queues := drop_unused(self._parts.store, now.epoch):
+                self._queues_at_s = now_s + CHECK_S
+                self._parts.emit(DISPATCHER, "dispatcher.queues_removed", queues=queues)
+        return math.inf
+
+    def sweep_aged(self, now: _Pass) -> float:
+        """Delete the entries that end by age. Their writers keep them few, but leave the last ones."""
+        if (now_s := self._parts.clock.boot_s()) >= self._aged_at_s:
+            self._aged_at_s, now_ms = now_s + _AGED_S, self._parts.store.store_now_ms()
+            sweeps = [Sweep(name, last=now_ms - kind.ttl_ms, prefix=True)
+                      for name, kind in KINDS.items() if kind.ttl_ms is not None]
+            self._parts.store.apply_changes([Change(sweeps)], now.epoch)
+        return math.inf
+
+    def sweep_large_results(self, now: _Pass) -> float:
+        """Delete expired large results, with their files."""
+        return self._large.remove(now.epoch, now.retention_s)
+
+    def sweep_tags(self, now: _Pass) -> float:
+        """Remove pruned jobs from the tag index."""
+        is_due = tags.is_due(now.first_tags, now.time_ms, now.retention_s)
+        return self._tags.remove(now.epoch, now.retention_s) if is_due else math.inf
+
+    def sweep_celery(self, now: _Pass) -> float:
+        """Delete the expired results of Celery's backend."""
+        return self._celery_pacer.run(partial(sweep_results, self._parts.store, now.epoch))
+
+    def sweep_inboxes(self, now: _Pass) -> float:
+        """Check the inboxes of serial keys, whose readers may have ended unnoticed."""
+        return self._inbox_pacer.run(partial(self._inboxes.check, now.epoch))
+
+    def sweep_approvals(self, now: _Pass) -> float:
+        """Remove ended jobs from the list of approvals."""
+        return self._approval_pacer.run(partial(self._approvals_page, now.epoch))
 
     def _spare(self, refused: Sequence[KvEntry], now_ms: int) -> None:
         """Keep refused jobs from being pruned. If they fill more than this page, they are read once a minute."""
@@ -270,16 +250,21 @@ class Pruner:
         elif lane.spared is None or abs(now_ms - lane.spared.read_ms) >= CHECK_S * 1000:
             lane.spared = Spared(refused_among(self._parts.store, None), now_ms)
 
-    def _sweep_approvals(self, epoch: Epoch) -> tuple[bool, bool]:
+    def _approvals_page(self, epoch: Epoch) -> tuple[bool, bool]:
         self._approvals_position, removed = approvals.sweep(self._parts.store, epoch, self._approvals_position)
         return self._approvals_position != 0, removed
 
-    def _prune_jobs(self, epoch: Epoch) -> float:
+    def prune_jobs(self, now: _Pass) -> float:
         """Prune a batch, and a second one if no pause is due: a round between two may assign more than one removes."""
         clock = self._parts.clock
         until_s = clock.boot_s() + self._parts.config.lease_ttl_s * batch_size.OPERATION_SHARE / 2
-        pause_s = self._prune_batch(epoch)
-        return pause_s if pause_s or clock.boot_s() > until_s else self._prune_batch(epoch)
+        if not (pause_s := self._prune_batch(now.epoch)) and clock.boot_s() <= until_s:
+            pause_s = self._prune_batch(now.epoch)
+        if pause_s == math.inf:
+            self._behind = None
+            if now.lag:
+                self._parts.store.apply_changes([lag_change(None)], now.epoch)
+        return pause_s
 
     def _prune_batch(self, epoch: Epoch) -> float:
         config, clock, most, scan = self._parts.config, self._parts.clock, self._most, self._scan
@@ -300,11 +285,12 @@ class Pruner:
         self._due_s = now_s + batch_size.prune_pause_s(now_s - started_s, span_s) - late_s if more else math.inf
         return max(0.0, self._due_s - now_s)
 
-    def _expire_states(self, epoch: Epoch, cursor: Sequence[KvEntry], now_ms: int) -> float:
-        clock, states = self._parts.clock, 0
+    def expire_states(self, now: _Pass) -> float:
+        """Delete the states of serial keys that are older than their retention."""
+        clock, states, cursor = self._parts.clock, 0, now.cursor
         started_s = clock.boot_s()
         while True:
-            page = expire_states(self._parts.store, epoch, self._scan.settings, cursor, now_ms)
+            page = expire_states(self._parts.store, now.epoch, self._scan.settings, cursor, now.time_ms)
             states += page.states
             if not page.more or clock.boot_s() - started_s > _STATES_S:
                 break

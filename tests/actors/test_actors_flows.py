@@ -13,6 +13,7 @@ def test_workflows_resume_after_a_late_term_renewal():
     reported = []
     leader = SimpleNamespace(_epoch=Epoch(1, "boot-1"), _trusted=lambda: False, _check_sessions_s=lambda: 0.5,
                              later=lambda delay_s, message: reported.append((delay_s, message)))
-    leader._chore = partial(Dispatcher._chore, leader)
-    Dispatcher.flows_due(leader, FlowsDue())
+    leader._attempt = partial(Dispatcher._attempt, leader)
+    leader.advance_flows = partial(Dispatcher.advance_flows, leader)
+    Dispatcher.timer_due(leader, FlowsDue())
     assert reported == [(0.5, FlowsDue())]
