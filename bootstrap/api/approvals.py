@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING
 from callboard.api.bodies import ApprovalPage, OpenApproval
 from callboard.api.jobs import covered_job
 from callboard.api.problems import LOG
-from callboard.core.durable.approvals import entries_by_id, question_id
+from callboard.core.durable.approvals import question_id
 from callboard.core.durable.events import read_question
 from callboard.core.grants import Link, matches
 from callboard.core.kv.kinds import DATA
+from callboard.core.kv.store import entries_by_id
 from callboard.core.lifecycle import LIVE
 from callboard.core.monitoring.changes import API_SEND
 from callboard.reads.approvals import approvals_under, masked

@@ -8,12 +8,13 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.checks import lookup_id, text, whole
-from callboard.core.durable.approvals import Prompt, entries_by_id, index_page, open_waits, prompt_in, question_id
+from callboard.core.durable.approvals import Prompt, index_page, open_waits, prompt_in, question_id
 from callboard.core.durable.events import awaited_at
 from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import CodecError
 from callboard.core.grants import LINK_MAX_S
 from callboard.core.kv.kinds import APPROVAL, DATA
+from callboard.core.kv.store import entries_by_id
 from callboard.core.limits.wait_lists import tenant_and_keys
 from callboard.core.monitoring.overview import Total
 from callboard.core.monitoring.previews import CUT, MASKED, preview

@@ -18,13 +18,13 @@ from callboard.core.durable.sleepers import Sleeper, is_asleep
 from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import CodecError
 from callboard.core.kv.kinds import EVENT
-from callboard.core.kv.values import ByIds
+from callboard.core.kv.store import entries_by_id
 from callboard.core.lifecycle import LIVE
 from callboard.core.monitoring.waiting import TIMED_MAX
 from callboard.core.monitoring.waits import count_timed
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.storage.ids import MEMBER, flow_of
-from callboard.core.storage.job_states import in_parts, states_of
+from callboard.core.storage.job_states import states_of
 from callboard.core.workflows.plan import At
 
 if TYPE_CHECKING:
@@ -72,8 +72,7 @@ def step_name_of(job_id: str) -> str:
 def _sleepers(store: JobStore, jobs: Sequence[JobRecord], awaited: Mapping[str, Sequence[Awaited]]) -> list[Sleeper]:
     waits = [(job, one) for job in jobs for one in awaited.get(job.id, ()) if one.what is not WaitKind.TIME]
     ids = list({event_id(one.mailbox_id, one.name) for _, one in waits if one.what is WaitKind.EVENT})
-    events = {entry.id: entry for part in in_parts(ids)
-              for entry in store.read_entries([ByIds(EVENT, part)]).entries[0]}
+    events = entries_by_id(store, EVENT, ids)
     states = states_of(store, list({one.mailbox_id for job, one in waits if one.mailbox_id != job.id}))
     live = {mailbox_id for mailbox_id, state in states.items() if state in LIVE}
     return [_sleeper(job, awaited.get(job.id, ()), events, live) for job in jobs]

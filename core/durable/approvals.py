@@ -18,15 +18,15 @@ from callboard.core.durable.events import Receiver, answer_in, event_id, waiter_
 from callboard.core.errors import CodecError, InvalidArgument
 from callboard.core.execution.result import decode_result, encode_result
 from callboard.core.kv.kinds import APPROVAL, DATA, EVENT
-from callboard.core.kv.values import ByIds, Change, Drop, Expect, InList, Put
+from callboard.core.kv.store import KvStore, entries_by_id
+from callboard.core.kv.values import Change, Drop, Expect, InList, Put
 from callboard.core.lifecycle import LIVE
-from callboard.core.storage.job_states import in_parts, states_of
+from callboard.core.storage.job_states import states_of
 from callboard.core.text.printable import quoted, storable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch
@@ -145,11 +145,6 @@ def index_page(store: KvStore, tenant: str | None, first: int, limit: int) -> tu
             return page, entries[-1].position
         limit *= 2
     return entries, None
-
-
-def entries_by_id(store: KvStore, kind: str, ids: Sequence[str]) -> dict[str, KvEntry]:
-    """Read any number of entries."""
-    return {entry.id: entry for part in in_parts(ids) for entry in store.read_entries([ByIds(kind, part)]).entries[0]}
 
 
 def _of_live_jobs(store: JobStore, entries: Sequence[KvEntry]) -> list[KvEntry]:

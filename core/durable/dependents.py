@@ -19,7 +19,8 @@ from callboard.core.durable.children import only_job_of
 from callboard.core.durable.ending import Dependent, DependentState, Mark, Role
 from callboard.core.errors import CodecError
 from callboard.core.kv.kinds import SAGA, UNDO
-from callboard.core.kv.values import ByIds, Drop, InList, Put
+from callboard.core.kv.store import KvStore, entries_by_id
+from callboard.core.kv.values import Drop, InList, Put
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.storage.job_states import in_parts, states_of
@@ -29,7 +30,6 @@ from callboard.core.workflows.progress import plan_of
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
 
@@ -69,7 +69,8 @@ def _dependent_in(entry: KvEntry) -> Dependent:
 
 def dependents_among(store: KvStore, flows: Iterable[str]) -> dict[str, Dependent]:
     """Return those of these workflows that a job's end waits for. Without any, the store is not called."""
-    return {one.flow: one for one in map(_dependent_in, _entries(store, UNDO, [f"~{flow}" for flow in flows]))}
+    entries = entries_by_id(store, UNDO, [f"~{flow}" for flow in flows])
+    return {one.flow: one for one in map(_dependent_in, entries.values())}
 
 
 def mark_id(job_id: str, mark: Mark) -> str:
@@ -97,11 +98,7 @@ def marks_in(entries: Sequence[KvEntry]) -> set[Mark]:
 
 def marked(store: KvStore, job_ids: Iterable[str], mark: Mark) -> set[str]:
     """Return those of these jobs that have a mark. Without any, the store is not called."""
-    return {entry.list_name for entry in _entries(store, UNDO, [mark_id(job_id, mark) for job_id in job_ids])}
-
-
-def _entries(store: KvStore, kind: str, ids: Sequence[str]) -> list[KvEntry]:
-    return [entry for part in in_parts(ids) for entry in store.read_entries([ByIds(kind, part)]).entries[0]]
+    return {one.list_name for one in entries_by_id(store, UNDO, [mark_id(job, mark) for job in job_ids]).values()}
 
 
 def read_states(store: JobStore, dependents: Sequence[Dependent]) -> list[DependentState]:
@@ -115,7 +112,7 @@ def read_states(store: JobStore, dependents: Sequence[Dependent]) -> list[Depend
     targets = {flow: jobs[flow] if plans[flow].root is Root.GONE else [flow] for flow in flows}
     states = states_of(store, [job_id for flow in flows for job_id in targets[flow]])
     # After the states: a job that has ended can't become a saga any more.
-    sagas = {entry.id for entry in _entries(store, SAGA, [job_id for flow in flows for job_id in jobs[flow]])}
+    sagas = set(entries_by_id(store, SAGA, [job_id for flow in flows for job_id in jobs[flow]]))
     kept = marked(store, sorted(sagas), Mark.KEPT)
     return [DependentState(
         one, [job_id for job_id in targets[one.flow] if states.get(job_id) in LIVE],

@@ -24,17 +24,16 @@ from callboard.core.errors import CodecError, InvalidArgument, NotFound
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_result
 from callboard.core.execution.run_entries import SAGA_CHECK_MS, TOPIC, put_saga
 from callboard.core.kv.kinds import AWAITS, EVENT, WAKES
+from callboard.core.kv.store import KvStore, entries_by_id
 from callboard.core.kv.values import ABSENT, NUMBER_MAX, ByIds, Change, Drop, Expect, InList, Move, Put
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import JobState
 from callboard.core.storage.ids import flow_of
-from callboard.core.storage.job_states import in_parts
 from callboard.core.text.printable import printable, quoted, storable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import KvEntry
 
 AWAITED_MAX: Final = 2_000
@@ -279,7 +278,7 @@ def all_awaited_by(store: KvStore, job_ids: Sequence[str], limit: int) -> dict[s
                 ids += [awaits_id(entry.id, number) for number in {*range(1, min(count, limit)), count - 1}]
             case _:
                 pass
-    entries += [entry for part in in_parts(ids) for entry in store.read_entries([ByIds(AWAITS, part)]).entries[0]]
+    entries += entries_by_id(store, AWAITS, ids).values()
     found: dict[str, list[Awaited]] = {}
     for entry in sorted(entries, key=lambda entry: (len(entry.id), entry.id)):
         if (awaited := awaited_in(entry)) is not None:

@@ -8,15 +8,14 @@ from callboard.core.durable.history_format import CLEANUP, WARNING
 from callboard.core.errors import CodecError
 from callboard.core.execution.run_entries import load_history
 from callboard.core.kv.kinds import DATA
-from callboard.core.kv.values import ByIds, Put
+from callboard.core.kv.store import KvStore, entries_by_id
+from callboard.core.kv.values import Put
 from callboard.core.records import JobState
-from callboard.core.storage.job_states import in_parts
 from callboard.core.text.printable import storable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.kv.store import KvStore
     from callboard.core.records import JobRecord, Token
 
 WarningCode = Literal[
@@ -169,8 +168,7 @@ def put_warned(job_id: str) -> Put:
 def read_warnings(store: KvStore, jobs: Sequence[JobRecord]) -> dict[str, tuple[JobWarning, ...]]:
     """Return the warnings of those of these jobs that have any."""
     by_id = {job.id: job for job in jobs}
-    flags = [flag for part in in_parts(list(by_id))
-             for flag in store.read_entries([ByIds(DATA, [_PREFIX + job_id for job_id in part])]).entries[0]]
+    flags = entries_by_id(store, DATA, [_PREFIX + job_id for job_id in by_id]).values()
     return {flag.list_name: _read(store, by_id[flag.list_name]) for flag in flags if flag.list_name in by_id}
 
 

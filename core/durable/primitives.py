@@ -11,6 +11,7 @@ from callboard.core.durable.events import answer_in, event_id, put_answer
 from callboard.core.durable.history_format import named
 from callboard.core.durable.steps import Primitive, WaitKind
 from callboard.core.kv.kinds import EVENT, REFUSED, SAGA, UNDO
+from callboard.core.kv.store import entries_by_id
 from callboard.core.kv.values import ByIds, Change, Drop, KvEntry, Put, Sweep
 from callboard.core.storage.ids import flow_of, is_member
 from callboard.core.storage.job_states import in_parts
@@ -88,7 +89,7 @@ def _drop_events(stored: Original, kept: Mapping[str, bytes]) -> list[Drop]:
         link = parent_of(stored.store, job_id)
         shared = [event_id(one, name) for one in (flow_of(job_id), *(link.mailbox_ids if link else ()))
                   for name in names]
-        ids += [one.id for one in approvals.entries_by_id(stored.store, EVENT, shared).values()
+        ids += [one.id for one in entries_by_id(stored.store, EVENT, shared).values()
                 if answer_in(one).taker in ("", job_id)]
     return [*(Drop(EVENT, entry_id) for entry_id in ids), *approvals.drops(job_id)]
 

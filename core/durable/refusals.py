@@ -12,17 +12,15 @@ from callboard.core.durable.dependents import drop_mark, put_mark
 from callboard.core.durable.ending import Mark
 from callboard.core.execution.run_entries import TOPIC, put_saga
 from callboard.core.kv.kinds import REFUSED
-from callboard.core.kv.store import scan
-from callboard.core.kv.values import ByIds, Change, Drop, Expect, Put
+from callboard.core.kv.store import KvStore, entries_by_id, scan
+from callboard.core.kv.values import Change, Drop, Expect, Put
 from callboard.core.records import JobState
 from callboard.core.storage.ids import CHILD
-from callboard.core.storage.job_states import IDS_MAX, in_parts, states_of
+from callboard.core.storage.job_states import IDS_MAX, states_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.kv.store import KvStore
-    from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
     from callboard.core.records import FlowChanges
 
@@ -48,20 +46,16 @@ def end_refusal(job_id: str, state: JobState | None, expects: Sequence[Expect], 
                   notify=[TOPIC])
 
 
-def _entries(store: KvStore, job_ids: Sequence[str]) -> list[KvEntry]:
-    return [entry for part in in_parts(job_ids) for entry in store.read_entries([ByIds(REFUSED, part)]).entries[0]]
-
-
 def refused_among(store: KvStore, job_ids: Sequence[str] | None) -> set[str]:
     """Return those of these jobs, or of all, that are refused. One that was just retried may be among them."""
     if job_ids is None:
         return {entry.id for page in scan(store, REFUSED, IDS_MAX) for entry in page}
-    return {entry.id for entry in _entries(store, job_ids)}
+    return set(entries_by_id(store, REFUSED, job_ids))
 
 
 def release(store: JobStore, job_id: str) -> bool:
     """Let a refused job be undone. Return False if it is not refused, or has not failed."""
-    for entry in _entries(store, [job_id]):
+    for entry in entries_by_id(store, REFUSED, [job_id]).values():
         state = store.job_states([job_id]).get(job_id)
         change = end_refusal(job_id, state, [Expect(REFUSED, job_id, entry.version)])
         return store.apply_changes([change], durable=True).done[0] and state is JobState.FAILED

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from callboard.core.kv.values import KvEntry, Scan
+from callboard.core.kv.values import ByIds, KvEntry, Scan
+from callboard.core.storage.job_states import in_parts
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -59,3 +60,8 @@ def scan(store: KvStore, kind: str, page: int, prefix: str = "") -> Iterator[tup
         if found.cursor is None:
             return
         ask = ask._replace(cursor=found.cursor)
+
+
+def entries_by_id(store: KvStore, kind: str, ids: Sequence[str]) -> dict[str, KvEntry]:
+    """Read any number of entries. Without ids, the store is not called."""
+    return {entry.id: entry for part in in_parts(ids) for entry in store.read_entries([ByIds(kind, part)]).entries[0]}

@@ -16,7 +16,7 @@ from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.kv.compare_and_set import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
 from callboard.core.kv.kinds import STEP
-from callboard.core.kv.store import KvStore, scan
+from callboard.core.kv.store import KvStore, entries_by_id, scan
 from callboard.core.kv.values import (
     ABSENT,
     LIST_NAME_MAX,
@@ -216,8 +216,7 @@ def holders_now(store: KvStore, job_ids: Sequence[str]) -> tuple[tuple[LimitedRo
 
 def holds_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, KvEntry]:
     """Return the `holds` entries of these jobs, by id. Without ids, no request is made."""
-    return {entry.id: entry for part in in_parts(job_ids)
-            for entry in store.read_entries([ByIds(HOLDS, part)]).entries[0]}
+    return entries_by_id(store, HOLDS, job_ids)
 
 
 def put_holds(job_id: str, key_spec: bytes, flags: int = FREE) -> Put:
