@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from callboard.core.celery_broker.retries import latest_job
 from callboard.core.durable.dependents import awaited_by_end
 from callboard.core.durable.sagas import undone_by
 from callboard.core.durable.sleepers import NAMED_MAX, Sleeper
@@ -93,10 +94,12 @@ def _with_refused(store: JobStore, row: JobRecord, around: WaitContext, reason: 
 
 
 def _with_ending(store: JobStore, row: JobRecord, reason: Reason) -> Reason:
-    """Add that a completed child was undone, or which child a job's compensations wait for."""
+    """Add that a completed child was undone, which job retries a task, or which child compensations wait for."""
     more = ""
     if row.state is JobState.COMPLETED and row.id.startswith(CHILD) and undone_by(store, [row.id]):
         more = "; then its parent had it undone"
+    elif (latest := latest_job(store, row)) is not None:
+        more = f"; its task went on as job {latest.id}, which is {latest.state.name.lower()}"
     elif row.state in (JobState.FAILED, JobState.CANCELLED):
         with suppress(CodecError):  # without the payload key, the children of version 1.0 are not known
             if child := awaited_by_end(store, row.id):

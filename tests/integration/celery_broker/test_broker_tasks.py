@@ -66,6 +66,16 @@ def test_retries_are_found_by_the_tasks_id(shop):
     assert indexed == [job.id for job in shop.queue.jobs(tag=task_id)], "a large store is searched by the index"
 
 
+def test_a_tasks_id_leads_to_its_failed_retry(shop):
+    task_id = shop("flaky.delay(99)")
+    shop.outcome(task_id)
+    last = shop.wait_state(shop.queue.jobs(tag=task_id)[0].id, "failed")
+    assert f"its task went on as job {last.id}, which is failed" in shop.ok("job", task_id)
+    assert "went on" not in shop.ok("job", last.id)
+    assert last.id in shop.ok("failed", "show", task_id)
+    assert "ready again" in shop.ok("failed", "retry", task_id)
+
+
 def test_a_tasks_log_is_its_jobs_output(shop):
     task_id = shop("sign_in.delay('ada', 'x')")
     assert "ada signs in" in shop.node_process.wait_event("job.output", job=task_id)["line"]
