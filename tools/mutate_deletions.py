@@ -53,9 +53,10 @@ STORES = {"backends/store/sql": "sqlite", "backends/store/redis": "redis"}
 TESTS = ["tests/unit/core/durable/test_rewind.py",
          "tests/unit/core/storage", "tests/unit/core/workflows", "tests/unit/backends/test_result_files.py",
          "tests/unit/bootstrap/test_bulk.py", "tests/unit/bootstrap/test_restarted_approvals.py",
-         "tests/unit/backends/durable/test_inbox_waits.py", "tests/conformance"]
+         "tests/unit/backends/durable/test_inbox_waits.py", "tests/conformance",
+         "tests/integration/store/sql/test_sql_completed_bytes.py"]
 SUBJECTS = re.compile(r"tests/unit|eras|retention|prune|purge|restarts|rerun|fork|inbox|recalls|tags|large|approvals|"
-                      r"store_state\.py")
+                      r"store_state\.py|batches_(finish|ids|operators|rows|results)|sql_r|completed_bytes")
 SKIPPED_OPERATORS = ("string", "assignment", "number")
 TEST_MAX_S, MUTANT_MAX_S = 2.0, 5
 """In CPU seconds: the dearest test that is used, and the time after which a test counts as hanging."""
@@ -133,6 +134,9 @@ class Runner:
         gc.freeze()
         for path in self._paths:
             own, mutants = [one for one in functions if one.__code__.co_filename.endswith(path)], list(mutants_of(path))
+            source = Path(path).read_text()
+            if not self._survives(path, Mutant(range(source.count("\n")), TARGETS[path], "", source), own):
+                pytest.exit(f"the tests of {path} fail in a fork without a mutation", 1)
             survivors = [one for one in mutants if self._survives(path, one, own)]
             print(f"{path}: {len(survivors)} of {len(mutants)} survive", flush=True)  # noqa: T201 - the report
             for one in survivors:
@@ -162,12 +166,14 @@ class Runner:
             return os.waitpid(pid, 0)[1] == 0
         try:
             for function in functions:
-                if function.__code__.co_name == mutant.function:
+                if re.fullmatch(mutant.function, function.__code__.co_name) and function.__name__ != "<lambda>":
                     function.__code__ = codes[function.__code__.co_qualname]
             for test in sorted(tests, key=self._cost_s.__getitem__):
                 signal.setitimer(signal.ITIMER_PROF, MUTANT_MAX_S)
                 signal.alarm(10 * MUTANT_MAX_S)
                 if not _passes(test):
+                    if not mutant.change:
+                        print(test.nodeid, flush=True)  # noqa: T201 - the report
                     os._exit(1)
             os._exit(0)
         finally:

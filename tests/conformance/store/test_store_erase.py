@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import batchkit
+import pytest
+
+from callboard.backends.store.sql import erase
 from callboard.core.records import JobState, OutcomeKind, UniqueUntil
 
 FOR_A_YEAR = {"unique_until": UniqueUntil.PERIOD, "unique_period_s": 3e7}
@@ -37,3 +41,29 @@ def test_unique_key_is_a_tombstone_after_its_job_and_id_are_pruned(rig):
     (left,) = rig.store.tombstones()
     rig.store.erase((), 0, [left])
     assert (list(rig.store.tombstones()), rig.push("new", unique="key").new) == ([], 1)
+
+
+@pytest.mark.parametrize(("keys", "ids"), [(5, 1), (1, 5)])
+def test_tombstones_are_listed_beyond_one_page(rig, monkeypatch, keys, ids):
+    monkeypatch.setattr(erase, "BATCH_ROWS", 2)
+    for number in range(keys):
+        rig.push(f"key {number}", unique=f"key {number}", **FOR_A_YEAR)
+    batchkit.drain(rig)
+    rig.clock.advance(30 * 86_400)
+    while rig.store.prune(rig.epoch, 100):
+        pass
+    for number in range(ids):
+        rig.push(f"id {number}")
+        rig.store.cancel(f"id {number}")
+    rig.store.prune_finished()
+    assert sorted(one.id for one in rig.store.tombstones()) == [
+        f"{kind} {number}" for kind, count in (("id", ids), ("key", keys)) for number in range(count)]
+
+
+def test_erase_within_a_batch_keeps_the_neighbours_results(rig):
+    ids, session = batchkit.pushed(rig, 9), rig.node()
+    for _ in range(3):
+        jobs = list(batchkit.give(rig, session, 3))
+        rig.store.finish(session, [batchkit.done(job, job.id.encode()) for job in jobs])
+    rig.store.erase([ids.pop(6), ids.pop(4)], rig.store.store_now_ms())
+    assert [rig.record(job_id).result for job_id in ids] == [job_id.encode() for job_id in ids]
