@@ -11,6 +11,7 @@ from callboard.actors.leader.kept_turns import KeptTurns
 from callboard.actors.leader.key_loader import KeyLoader
 from callboard.actors.leader.waiter_counts import WaiterCounter
 from callboard.core.kv.values import Waiters
+from callboard.core.leader.deferred_acks import left_in_batches
 from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.admission import Admission
@@ -117,6 +118,11 @@ class AdmissionControl:
         return (admission is not None and not admission.serial.has_more
                 and all(admission.frees_nothing(one.job_id.removeprefix(LIMITED)) for one in feed)
                 and not admission.has_room(now_ms) and (admission.next_ms(now_ms) or until_ms) >= until_ms)
+
+    def batches_run_s(self, feed: Iterable[JobChange]) -> float | None:
+        """Return how long the feed may go unread, if these changes only concern serial batches that go on."""
+        left = 0 if self._admission is None else left_in_batches(feed, self._admission.serial)
+        return _least_run_s(left) if left else None
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """See `Admission.plan`."""
@@ -394,8 +400,13 @@ def _settled(rows: Iterable[LimitedRow], moved: Container[str], joins_at: int | 
 
 def _gather_s(admission: Admission, steps: Iterable[AdmissionStep]) -> float:
     """Return how long changes may accumulate. A round per job of a batch would cost more than the jobs do."""
-    left = (admission.serial.left_in_batch(step.ticket.key) - 1 if step.ticket else 0 for step in steps)
-    return max(0.0, min(GATHER_S * min(left, default=0), GATHER_MAX_S))
+    left = (admission.serial.left_in_batch(step.ticket.key) if step.ticket else 0 for step in steps)
+    return _least_run_s(min(left, default=0))
+
+
+def _least_run_s(jobs: int) -> float:
+    """Return a time within which a serial batch with so many jobs left hardly ends."""
+    return max(0.0, min(GATHER_S * (jobs - 1), GATHER_MAX_S))
 
 
 def _requests(wanted: Iterable[tuple[str, int]]) -> Iterator[list[tuple[str, int]]]:

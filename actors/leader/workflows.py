@@ -17,7 +17,7 @@ from callboard.core.durable.refusals import with_refused_as_waiting
 from callboard.core.durable.sagas import check_parked, checks_now
 from callboard.core.durable.wakeups import early_calls
 from callboard.core.leader.check_budget import CheckBudget
-from callboard.core.leader.deferred_acks import DEFER_MS, may_defer
+from callboard.core.leader.deferred_acks import DEFER_MS, has_only_feed, may_defer
 from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import FlowEnd, JobState
@@ -236,10 +236,12 @@ class Flows:
 
     def _defer_s(self, found: FlowChanges) -> float:
         """Return for how long these changes may wait for others; see `core/leader/deferred_acks.py`."""
-        ends = (one for one in found.feed if one.job_id.startswith(LIMITED))
-        if (not may_defer(found, self._concluded) or inboxes_to_check(found)
+        run_s = self._admission.batches_run_s(found.feed) if has_only_feed(found) else None
+        ends = [one for one in found.feed if one.job_id.startswith(LIMITED)] if run_s is None else []
+        if ((run_s is None and not may_defer(found, self._concluded)) or inboxes_to_check(found)
                 or not self._admission.can_wait(ends, found.now_ms, found.now_ms + DEFER_MS)):
             return 0.0
         now_s = self._parts.clock.boot_s()
         self._defers_until_s = min(self._defers_until_s, now_s + DEFER_MS / 1000)
+        self._gathers_until_s = now_s + (run_s or 0.0)
         return self._defers_until_s - now_s

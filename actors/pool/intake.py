@@ -16,6 +16,7 @@ from callboard.core.messages import EndsReady, HealDue, LeaseExtended, StartsAns
 from callboard.core.records import (
     AssignedRange,
     Completed,
+    FinishReceipt,
     Held,
     Outcome,
     OutcomeKind,
@@ -183,9 +184,9 @@ class LimitedJobs(Component):
         if ranges := pool.starts.completed(runs):
             pool.executor.submit(ranges)
 
-    def pass_turns(self, batch: Sequence[Outcome | Completed], stale: Sequence[Held]) -> None:
+    def pass_turns(self, batch: Sequence[Outcome | Completed], receipt: FinishReceipt) -> None:
         """Start the followers of the serial jobs that have completed, and send back those of the others."""
-        if ranges := self._pool.starts.confirmed(batch, stale):
+        if ranges := self._pool.starts.confirmed(batch, receipt, self.now()):
             self._pool.executor.submit(ranges)
             self._start_watch.jobs_changed()
             self._capacity.sample_load()

@@ -98,7 +98,8 @@ class Outbox:
         record_returns(self._store, self._completed_reruns(batch))
         receipt = self._store.finish(session, batch)
         while receipt.stale and self._resolve_conflicts(batch, set(receipt.stale)):
-            receipt = self._store.finish(session, batch)._replace(quarantined=receipt.quarantined)
+            # The batch's states now have the versions of two calls.
+            receipt = self._store.finish(session, batch)._replace(quarantined=receipt.quarantined, state_version=0)
         return receipt
 
     def _resolve_conflicts(self, batch: list[Outcome | Completed], stale: set[Held]) -> bool:

@@ -86,8 +86,7 @@ class StartMarks:
         running = self._executor.running()
         self.started_s = {run.token: run.started_boot_s for run in running}
         for run in running:
-            job = held.get(run.token)
-            if job is None or run.token in self._marked:
+            if run.token in self._marked or (job := held.get(run.token)) is None:
                 continue
             if run.begun:
                 self._begun_s[run.token] = seen_s.get(run.token, now_s)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.actors.pool.start_marks import AGE_S, POLL_S
 from callboard.core.definitions.retry import next_pause_s
+from callboard.core.durable.state import for_follower
 from callboard.core.errors import QueueError
 from callboard.core.execution.runs import EndKind
 from callboard.core.kv.values import ABSENT
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
     from callboard.actors.framework.io_thread import IoThread
     from callboard.core.execution.runs import RunEnd
     from callboard.core.ports import Executor, JobStore, Subscription
-    from callboard.core.records import AssignedRange, Held, Outcome, TakenJob, Token
+    from callboard.core.records import AssignedRange, FinishReceipt, Held, Outcome, TakenJob, Token
 
 PAUSE_MAX_S: Final = 0.25
 """Maximum interval between checks while jobs wait for a slot or key; also the retry delay in a store outage."""
@@ -174,11 +175,14 @@ class StartPermits:
         self._handovers += handovers
         return self.withdraw([one.taker.token for one in handovers])
 
-    def confirmed(self, batch: Iterable[Outcome | Completed], stale: Container[Held]) -> list[AssignedRange]:
-        """Return the followers that have their serial key's turn, now that the store has taken these outcomes."""
-        return self.withdraw([taker for end in batch if not isinstance(end, Completed)
-                              and end.kind is OutcomeKind.COMPLETED and end.held not in stale
-                              and (taker := self._turns.completed(end.held.token)) is not None])
+    def confirmed(self, batch: Iterable[Outcome | Completed], receipt: FinishReceipt,
+                  now_s: float) -> list[AssignedRange]:
+        """Return the followers that have their key's turn now that the store has these outcomes, with its state."""
+        states = {taker: for_follower(end.state, receipt.state_version, now_s) for end in batch
+                  if not isinstance(end, Completed) and end.kind is OutcomeKind.COMPLETED
+                  and end.held not in receipt.stale and (taker := self._turns.completed(end.held.token)) is not None}
+        return [assigned._replace(job=assigned.job._replace(state=states[assigned.job.token]))
+                for assigned in self.withdraw(states)]
 
     def tell_handovers(self) -> None:
         """Store the handovers, on the I/O thread, before any outcome. If the store raises, the next call retries."""

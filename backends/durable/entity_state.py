@@ -107,11 +107,15 @@ class EntityState:
             state.save_unfinished(store_of_jobs(), self._history.run, self._loaded, data)
             self.is_dirty = False
 
+    def defers(self, data: bytes) -> bool:
+        """Return True if `save` leaves this state to the node, and so makes no store call."""
+        # Kept entries and a saga's return must be stored even if the outcome never is.
+        return self.may_defer and not (self._history.is_saga or self.is_dirty) and len(data) <= _DEFERRED_MAX_BYTES
+
     def save(self, data: bytes, result: bytes | None) -> None:
         """Store the state with the job's result, or leave that to the node. Raises StaleToken and store errors."""
         history = self._history
-        # Kept entries and a saga's return must be stored even if the outcome never is.
-        if self.may_defer and not (history.is_saga or self.is_dirty) and len(data) <= _DEFERRED_MAX_BYTES:
+        if self.defers(data):
             self.deferred = state.save_with_outcome(history.run, self._loaded, data, result or b"")
             return
         try:

@@ -26,7 +26,7 @@ from callboard.core.execution.stopping import stop_in, unwrapped
 from callboard.core.storage.ids import CHILD
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping, Sequence
 
     from callboard.backends.durable.async_scheduler import Scheduler
     from callboard.backends.durable.entity_state import EntityState
@@ -327,6 +327,13 @@ class JobSteps(RunState):
         self.entity = self.entity or EntityState(self.history, self.context.serial, self.context, loaded)
         return self.entity
 
+    def adopt_state(self, handed: bytes, now_s: float) -> None:
+        """Take the state that the key's previous job has just saved, in place of a read."""
+        from callboard.core.durable.state import from_predecessor  # noqa: PLC0415 - serial jobs only
+
+        if (loaded := from_predecessor(self.context.serial or "", handed, now_s)) is not None:
+            self.load_state(loaded)
+
     def prepare_state(self, definition: JobDefinition, body: Body, *, may_defer: bool) -> None:
         """Check that the loaded state is this tenant's. With `may_defer`, it may be saved with the job's outcome."""
         if self.entity is not None:
@@ -346,7 +353,8 @@ class JobSteps(RunState):
         """Do as `saved_result` without blocking the event loop."""
         from callboard.backends.durable.async_batches import try_batched  # noqa: PLC0415 - async jobs only
 
-        await try_batched(_load_states, self)
+        if self.entity is None:
+            await try_batched(_load_states, self)
         return await self.with_retries_async(self.saved_result) if self.entity is None else self.entity.saved_result
 
     def state(self) -> dict[str, Any]:
@@ -460,8 +468,21 @@ class JobSteps(RunState):
     @property
     def writes_at_completion(self) -> bool:
         """True if `complete` has something to store."""
-        writes = self.history.is_saga or self.entity or self._inbox or self.values or self._has_unwritten_reports
-        return bool(writes) and self._process == os.getpid()
+        return (self.entity is not None or self._writes_beside_state) and self._process == os.getpid()
+
+    @property
+    def _writes_beside_state(self) -> bool:
+        return bool(self.history.is_saga or self._inbox or self.values or self._has_unwritten_reports)
+
+    async def defer_state(self, result: Callable[[], Awaitable[bytes | None]]) -> bool:
+        """Do as `complete` if that makes no store call, and so needs no thread. Otherwise return False."""
+        if self.entity is None or not self.entity.may_defer or self._writes_beside_state:
+            return False
+        if (state := self.entity.changed()) is not None:
+            if not self.entity.defers(state):
+                return False
+            self.entity.save(state, await result())
+        return True
 
     def complete(self, result: Callable[[], bytes | None] | None) -> None:
         """Store the state, after the hooks. `result` encodes the job's; None for a `failed()` hook."""

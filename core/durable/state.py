@@ -14,6 +14,8 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 from zlib import crc32
 
+import msgspec
+
 from callboard.core.durable.dependents import put_mark
 from callboard.core.durable.ending import Mark
 from callboard.core.durable.state_owners import SUFFIX, Owners, after_save, owners_in, put_owners
@@ -36,6 +38,8 @@ if TYPE_CHECKING:
     from callboard.core.records import Outcome, Token
 
 STATE_MAX_BYTES: Final = 512 << 10
+HANDED_MAX_AGE_S: Final = 0.1
+"""A follower that starts later than this reads the state itself, since an operator may have cleared it."""
 _RESULT: Final = f"{OURS}returned"
 _PAGE: Final = 50
 _DIGEST_BITS: Final = 25  # a position has 52 bits
@@ -145,8 +149,28 @@ def save(store: KvStore, run: tuple[str, Token], loaded: Loaded, data: bytes, re
 def save_with_outcome(run: tuple[str, Token], loaded: Loaded, data: bytes, result: bytes) -> StateSave:
     """Return what `save` would write for a job that is no saga, as a part of its outcome."""
     writes = save_change(run, loaded, data, result, is_saga=False).writes
+    owners = after_save(loaded.owners, loaded.labels, is_new=loaded.version == ABSENT)
     return StateSave(loaded.key, loaded.version, sha256(loaded.data).digest(),
-                     tuple(StateWrite(*cast("Any", write[:5])) for write in writes))
+                     tuple(StateWrite(*cast("Any", write[:5])) for write in writes),
+                     b"" if owners is None else cast("bytes", put_owners(loaded.key, owners).data))
+
+
+def for_follower(save: StateSave | None, version: int, now_s: float) -> bytes:
+    """Return `TakenJob.state` for a key's next job, once the store has confirmed this save. Empty if it must read."""
+    if save is None or version == ABSENT:
+        return b""
+    for write in save.writes:
+        if (write.kind, write.id) == (STATE, save.key) and write.data:
+            return msgspec.msgpack.encode((now_s, write.data, version, write.position, save.owners))
+    return b""
+
+
+def from_predecessor(key: str, handed: bytes, now_s: float) -> Loaded | None:
+    """Return what `load` would for a job's first run, given the result of `for_follower`. None if that is too old."""
+    saved_s, data, version, position, owners = msgspec.msgpack.decode(handed)
+    if now_s - saved_s > HANDED_MAX_AGE_S:
+        return None
+    return Loaded(key, data, version, None, position, owners_in(owners) if owners else None)
 
 
 def after_conflict(store: KvStore, outcome: Outcome) -> Outcome | None:

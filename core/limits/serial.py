@@ -112,9 +112,13 @@ class SerialKeys:
         """Return the job that has a key's turn, according to the ends processed so far."""
         return next(iter(self._tickets.get(key, ())), None)
 
-    def left_in_batch(self, key: str) -> int:
-        """Return how many admitted jobs of a key have yet to end."""
-        return len(self._batches[key].left) if key in self._batches else 0
+    def key_of(self, job_id: str) -> str | None:
+        """Return the key for which a job has a ticket."""
+        return self._keys.get(job_id)
+
+    def left_in_batch(self, key: str, ended: Iterable[str] = ()) -> int:
+        """Return how many admitted jobs of a key have yet to end, given ends that are not processed yet."""
+        return len(self._batches[key].left.difference(ended)) if key in self._batches else 0
 
     def joined(self, key: str) -> None:
         """Record that jobs have joined a key's wait list."""
@@ -184,9 +188,11 @@ class SerialKeys:
     def completed(self, job_id: str, key: str, now_ms: int) -> None:
         """Size the next batch: as many jobs as have completed of this one, and twice that if all have."""
         batch = self._batches.get(key)
-        if batch is None or job_id not in batch.left or key not in self._waiting:
+        if batch is None or job_id not in batch.left:
             return
         batch.completed += 1
+        if key not in self._waiting:
+            return
         in_time = batch.completed * BATCH_MS // max(1, now_ms - batch.since_ms)
         self._waiting[key] = max(1, min(batch.completed * (1 + (batch.completed == batch.jobs)), in_time, BATCH_MAX))
 

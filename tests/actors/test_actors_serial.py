@@ -7,6 +7,7 @@ import threading
 import pytest
 from kit import eventually
 
+from callboard.actors.leader.admission import AdmissionControl
 from callboard.actors.leader.workflows import Flows
 from callboard.core.errors import StoreUnavailable
 from callboard.core.limits import handover, serial
@@ -21,6 +22,7 @@ class Key:
 
     def __init__(self, bench):
         self.began, self.may_end = [], threading.Event()
+        self.then = lambda _job: None
         bench.handler = self.run
         nodes = [bench.node(name, lease_ttl_s=30.0, session_ttl_s=30.0) for name in ("n1", "n2")]
         bench.push(len(IDS), gate=pack_key_spec(KeySpec("default", may_wait=True, serial="k")))
@@ -29,6 +31,7 @@ class Key:
                    "one runs, and three wait")
 
     def run(self, job):
+        self.then(job)
         self.began.append(job.id)
         assert job.id != "j3" or self.may_end.wait(60.0)
 
@@ -48,6 +51,29 @@ def test_a_batch_needs_no_leader(bench, key, monkeypatch):
     key.may_end.set()
     bench.wait_completed(7)
     assert key.began[:7] == IDS[:7]
+
+
+def test_the_completions_of_a_batch_share_one_write_of_the_leader(bench, key, monkeypatch):
+    writes, read, defer_s, carry_out = [], set(), Flows._defer_s, AdmissionControl._carry_out
+
+    def on_read(self, found):
+        read.update(one.job_id for one in found.feed)
+        return defer_s(self, found)
+
+    def on_write(self, admission, writer, feed, steps):
+        writes.append([one.job_id for one in feed])
+        carry_out(self, admission, writer, feed, steps)
+
+    def run(job):
+        eventually(lambda: f"~j{IDS.index(job.id) - 1}" in read, 20.0, "the leader has read the last completion")
+
+    monkeypatch.setattr("callboard.actors.leader.workflows.DEFER_MS", 600_000)
+    monkeypatch.setattr(Flows, "_defer_s", on_read)
+    monkeypatch.setattr(AdmissionControl, "_carry_out", on_write)
+    key.then = run
+    key.may_end.set()
+    bench.wait_completed(len(IDS))
+    assert ["~j3", "~j4", "~j5", "~j6"] in writes
 
 
 def test_no_follower_starts_before_the_store_has_the_end(bench, key, monkeypatch):

@@ -10,7 +10,7 @@ from callboard.core.limits import stored_admission as admission
 from callboard.core.limits.admission import Admission
 from callboard.core.limits.handover import PoolTurns
 from callboard.core.limits.wait_lists import NO_TICKET, SERIAL, spec_of
-from callboard.core.records import Outcome, OutcomeKind
+from callboard.core.records import FinishReceipt, Outcome, OutcomeKind
 from callboard.core.storage import placement
 from callboard.testing.simulation.run import has_entities
 
@@ -56,13 +56,13 @@ def rule_3_an_end_during_a_pause_keeps_the_turn(patch):
 
 def rule_4_any_end_starts_the_follower(patch):
     confirmed = StartPermits.confirmed
-    patch(StartPermits, "confirmed", lambda self, batch, stale: confirmed(
-        self, [Outcome(one.held, OutcomeKind.COMPLETED) for one in batch], stale))
+    patch(StartPermits, "confirmed", lambda self, batch, *more: confirmed(
+        self, [Outcome(one.held, OutcomeKind.COMPLETED) for one in batch], *more))
 
 
 def rule_4_a_follower_does_not_wait_for_the_store(patch):
     patch(StartPermits, "completed", lambda self, runs: self.confirmed(
-        [Outcome(run, OutcomeKind.COMPLETED) for run in runs], ()))
+        [Outcome(run, OutcomeKind.COMPLETED) for run in runs], FinishReceipt(0, ()), 0.0))
 
 
 def rule_5_a_follower_never_returns(patch):

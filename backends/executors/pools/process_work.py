@@ -107,7 +107,7 @@ class ProcessWork:
             while start < stop:
                 behind, jobs = given.next, given.room(stop - start)
                 if stop == 1:
-                    assigned, size = whole, len(whole.job.body) + len(whole.job.error or b"")
+                    assigned, size = whole, len(whole.job.body) + len(whole.job.error or b"") + len(whole.job.state)
                 else:
                     assigned, size = _within_a_batch(whole.part(start, start + jobs))
                     jobs = len(assigned.bodies)

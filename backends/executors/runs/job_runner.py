@@ -148,15 +148,20 @@ class Run(Execution):
             self.reported = True
             batch.runs.progress(token, fields)
 
-        is_new = job.first_run and is_fresh(job.id, job.pushed_ms)
         context = JobContext(
             id_after(job.id, self.index - batch.first), token, batch.definition.name, job.queue, job.attempt,
             job.losses, batch.timeout_s, self.started_ns / NS + batch.timeout_s, options.get("headers", {}),
-            RunParts(self, report), options.get("tags", ()), engine.prepare_run(is_new=is_new), options.get("tenant"),
-            job.at_most_once, options.get("serial"),
+            RunParts(self, report), options.get("tags", ()), engine.prepare_run(is_new=self._is_new),
+            options.get("tenant"), job.at_most_once, options.get("serial"),
         )
         first: JobContext = vars(self).setdefault("made", context)
         return first
+
+    @property
+    def _is_new(self) -> bool:
+        """True if nothing can be stored for the job yet."""
+        job = self.batch.job
+        return job.first_run and is_fresh(job.id, job.pushed_ms)
 
     def log_event(self, event: str, fields: dict[str, Any]) -> None:
         """Send an event from inside user code."""
@@ -293,8 +298,15 @@ class Run(Execution):
 
     async def acomplete(self) -> None:
         """Do as `complete` without blocking the event loop."""
-        if (steps := self._steps_to_complete()) is not None and self._returned is not None:
+        if (steps := self._steps_to_complete()) is None or self._returned is None:
+            return
+        if not await steps.defer_state(functools.partial(self._encode_async, steps, *self._returned)):
             await steps.with_retries_async(functools.partial(steps.complete, self._encoder(*self._returned)))
+
+    async def _encode_async(self, steps: DurableRun, value: object) -> bytes | None:
+        if (large := self.keep_small(value)) is not None:
+            await steps.with_retries_async(functools.partial(self.keep_large, large))
+        return self.result
 
     def _steps_to_complete(self) -> DurableRun | None:
         steps = self.steps()
@@ -320,6 +332,8 @@ class Run(Execution):
         if not self.body.options.get("serial") or self.job.step != _HANDLE:
             return self._call_function()
         steps = engine.steps_of_run(self.context)
+        if self.job.state and self._is_new:  # an earlier run may have saved a result, which only a read finds
+            steps.adopt_state(self.job.state, boot_ns() / NS)
         if self.definition.is_async:
             return self._call_serial_async(steps)
         return self._call_unless_saved(steps.with_retries(steps.saved_result))

@@ -9,7 +9,7 @@ from callboard.core.execution.prefetch import ByteBudget
 from callboard.core.execution.run_entries import put_progress
 from callboard.core.execution.slots import DESIRED, EVERY_NODE, overrides_of
 from callboard.core.kv.kinds import PROGRESS, STATE
-from callboard.core.kv.values import ABSENT, ByIds, Put
+from callboard.core.kv.values import ABSENT, ByIds, KvEntry
 from callboard.core.leader.direct_dispatch import dispatch_topic
 from callboard.core.leader.unroutable import pack_known
 from callboard.core.lifecycle import HELD, Event, event_of
@@ -135,15 +135,19 @@ class NodeOperations(MemoryBase):
             now_ms = self._now_ms()
             stale: list[Held] = []
             quarantined: list[str] = []
+            version = ABSENT
             for outcome in outcomes_in(outcomes):
                 row = table.rows.get(outcome.held.ref)
-                if row is not None and _may_end(row, outcome) and (not outcome.state or _save(table, outcome.state)):
+                if row is not None and _may_end(row, outcome) and _may_save(table, outcome.state):
+                    if outcome.state is not None:
+                        version = version or table.entries.next_version()
+                        _save(table, outcome.state, version)
                     if _apply(table, row, outcome, now_ms) is Event.QUARANTINE:
                         quarantined.append(row.job.id)
                 elif row is None or not _has_ended(row, outcome):
                     stale.append(outcome.held)
             self._wake_leader(table, room=True)
-            return FinishReceipt(jobs_in(outcomes) - len(stale), tuple(stale), tuple(quarantined))
+            return FinishReceipt(jobs_in(outcomes) - len(stale), tuple(stale), tuple(quarantined), version)
 
     def mark_started(
         self, session: SessionId, jobs: Sequence[Held], meanwhile: Callable[[], None] | None = None
@@ -186,17 +190,20 @@ def _may_end(row: JobRow, outcome: Outcome) -> bool:
     return row.state is JobState.RUNNING
 
 
-def _save(table: Table, state: StateSave) -> bool:
-    """Write a state, unless it has another version than the job read."""
+def _may_save(table: Table, state: StateSave | None) -> bool:
+    """Return False if a state has another version than the job read."""
+    if state is None:
+        return True
     entry = table.entries.of_kind(STATE).get(state.key)
-    if state.version != (ABSENT if entry is None else entry.version):
-        return False
+    return state.version == (ABSENT if entry is None else entry.version)
+
+
+def _save(table: Table, state: StateSave, version: int) -> None:
     for write in state.writes:
         if write.data is None:
             table.entries.drop(write.kind, write.id)
         else:
-            table.entries.write(Put(*write), 0)
-    return True
+            table.entries.put(write.kind, KvEntry(write.id, version, write.list_name, write.position, write.data))
 
 
 def _has_ended(row: JobRow, outcome: Outcome) -> bool:

@@ -86,7 +86,7 @@ def taken_job(run: bytes, epoch: int, assignment: int, batch: bytes, more: Any,
         number * ASSIGNMENT_SPAN + position, job_id, _make(Token, (epoch, assignment * ASSIGNMENT_SPAN + position)),
         named, queue_name,
         body, attempt, losses, step, attempts_max, timeout_s, backoff, error or None, has_hook, pushed_ms, doubts, once,
-        result_ttl_ms > 0, due_ms, sealed_name or named, type(key_spec) is bytes, first_run))
+        result_ttl_ms > 0, due_ms, sealed_name or named, type(key_spec) is bytes, first_run, b""))
 
 
 def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[bytes, ...] | None]]:

@@ -62,7 +62,7 @@ def taken(row: TakenColumns) -> TakenJob:
         Token(epoch, assignment * ASSIGNMENT_SPAN + at), name,
         queue, body, attempt_number(attempts, step), losses, step, options.max_attempts, options.timeout_s,
         options.backoff, error, options.has_failed_hook, pushed_ms, doubts, options.at_most_once,
-        options.result_ttl_ms > 0, due_ms, options.sealed_name or name, bool(limited), bool(first_run),
+        options.result_ttl_ms > 0, due_ms, options.sealed_name or name, bool(limited), bool(first_run), b"",
     ))
 
 

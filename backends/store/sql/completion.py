@@ -13,6 +13,7 @@ from callboard.core.storage.ids import BATCH_SPAN, MEMBER
 from callboard.core.storage.ranges import EndedRange, rest_of
 
 from .columns import id_in, options_in, storable
+from .job_row import AWAITED, HAS_ENTRIES
 from .range_cuts import Cuts, Locked, Table, do_at
 
 if TYPE_CHECKING:
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from callboard.core.storage.ranges import Run
 
     from .range_cuts import Key
+    from .state_saves import StateSaves
     from .tx import Tx
 
 AssignmentRow = tuple[int, int, int, str, int, int, int, str, bytes, int]
@@ -66,8 +68,8 @@ def locked(row: AssignmentRow) -> Locked:
 
 
 def is_completion(outcome: Outcome) -> bool:
-    """Return True if the job has completed, and has no progress or state to store."""
-    return outcome.kind is OutcomeKind.COMPLETED and outcome.progress is None and outcome.state is None
+    """Return True if the job has completed, and has no progress to store."""
+    return outcome.kind is OutcomeKind.COMPLETED and outcome.progress is None
 
 
 def is_plain_end(outcome: Outcome) -> bool:
@@ -87,15 +89,17 @@ def count_completed(tx: Tx, session: SessionId, jobs: Mapping[str, int]) -> None
 class Completing:
     """Bulk completion of jobs without reading their whole rows. Written by `flush`."""
 
-    def __init__(self, tx: Tx, session: SessionId, running: Running) -> None:
+    def __init__(self, tx: Tx, session: SessionId, running: Running, states: StateSaves) -> None:
         """Start with no completed jobs."""
         self._tx = tx
         self._session = session
         self._running = running
+        self._states = states
         self._cuts = Cuts(tx)
         self._whole: list[Key] = []
         self._empty: list[Key] = []  # the ranges in `_whole` without results
         self._lived: list[Key] = []  # jobs with a row in `lives`
+        self._saved: list[Key] = []  # the same, with a state
         self._ends: list[tuple[object, ...]] = []
         self._jobs: Counter[str] = Counter()
 
@@ -136,7 +140,7 @@ class Completing:
         return [outcome for outcome, _ in others[self._tracked(others):]]
 
     def _tracked(self, outcomes: Sequence[tuple[Outcome, AssignmentRow | None]]) -> int:
-        """Complete the leading jobs that have keys, a workflow or steps, and return their number.
+        """Complete the leading jobs that have keys, a workflow, steps or a waiter, and return their number.
 
         It stops at the first one that needs more, so that the change feed keeps the order of the outcomes.
         """
@@ -146,13 +150,17 @@ class Completing:
         for outcome, row in outcomes:
             if row is None or row[_BATCH] not in found:
                 break
-            limited, lived, due_ms = found[row[_BATCH]]
+            limited, flags, due_ms = found[row[_BATCH]]
+            if outcome.state is not None and (flags is None or not self._states.add(outcome.state)):
+                break
             if MEMBER in row[_ID]:
                 tx.feed.append((row[_ID], _COMPLETED, outcome.result))
             if limited:
                 tx.feed.append((LIMITED + row[_ID], _COMPLETED, b"%d" % due_ms))
-            if lived:
-                self._lived.append((row[_BATCH], 0))
+            if flags is not None:
+                (self._lived if outcome.state is None else self._saved).append((row[_BATCH], 0))
+                if flags & AWAITED:
+                    tx.topics.add(f"job-{row[_ID]}")
             self._end(row, 0, 1, outcome.result)
             self._jobs[row[_QUEUE]] += 1
             done += 1
@@ -163,7 +171,8 @@ class Completing:
         tx = self._tx
         tx.many("changes.complete", self._ends)
         do_at(tx, "changes.complete_all", self._empty, tx.now_ms, self._session)
-        do_at(tx, "changes.count_attempt", self._lived)
+        do_at(tx, "changes.count_attempt", self._lived, 0)
+        do_at(tx, "changes.count_attempt", self._saved, HAS_ENTRIES)
         do_at(tx, "cuts.leave_hands", self._whole)
         self._cuts.flush()
         count_completed(tx, self._session, self._jobs)

@@ -40,10 +40,10 @@ class StateSaves:
         self._saves[save.key] = save
         return True
 
-    def flush(self) -> None:
-        """Write the accepted states."""
+    def flush(self) -> int:
+        """Write the accepted states. Return their version, or 0 if there are none."""
         if not self._saves:
-            return
+            return ABSENT
         tx, version = self._tx, new_version()
         claims, puts = list[tuple[object, ...]](), list[tuple[object, ...]]()
         for key, save in sorted(self._saves.items()):
@@ -55,3 +55,4 @@ class StateSaves:
                     (claims if is_new else puts).append((kind, entry_id, version, list_name, position, data))
         tx.many("kv.claim", claims)
         tx.many("kv.put", puts)
+        return version

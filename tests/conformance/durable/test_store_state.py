@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import pytest
 from durable_rig import Days
+from notificationkit import await_end
 
 import callboard
 from callboard import current_job
 from callboard.actors.pool.outbox import Outbox
+from callboard.backends.system import NS, boot_ns
 from callboard.core.durable import state
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.values import Change, InList
@@ -123,6 +125,7 @@ def test_states_are_listed_in_pages_and_a_cleared_one_is_gone(days):
 def outcome_with_state(days, number, **options):
     days.reports_state = True
     days.queue.push(add.bind(number), **options)
+    days.rig.clock.advance(1)  # as on a node, its admission gives it a due time of its own
     days.lead()
     return days.execute(days.take())
 
@@ -168,3 +171,40 @@ def test_operator_can_change_state_before_the_outcome_is_stored(days, what, tota
     state.forget(store, "sum") if what == "forgets" else state.reseal(store, *state.all_states(store))
     assert Outbox(store, print).finish(days.session, [outcome]).stale == ()
     assert (days.work(60), days.queue.state("sum")) == (reruns, {"sum": total})
+
+
+@pytest.mark.parametrize("keys", [10, 2])
+def test_states_of_one_finish_share_a_version_and_only_a_changed_one_is_refused(days, keys):
+    store = days.rig.store
+    outcomes = [outcome_with_state(days, 5, serial=f"k{number}") for number in range(keys)]
+    ear, _ = await_end(days.rig, outcomes[0].held.id)
+    version = store.finish(days.session, outcomes).state_version
+    assert ear.wait_notified()
+    assert [entry.version for entry in state.all_states(store)] == [version] * keys
+    assert store.finish(days.session, outcomes).state_version == 0
+    outcomes = [outcome_with_state(days, 7, serial=f"k{number}") for number in range(keys)]
+    state.forget(store, "k1")
+    assert store.finish(days.session, outcomes).stale == (outcomes[1].held,)
+    assert [days.queue.state(f"k{number}").get("sum") for number in range(keys)] == [12, None, *[12] * (keys - 2)]
+
+
+def test_a_follower_is_handed_what_it_would_read(days):
+    for tags in (["a"], ["a"], ["b"]):
+        outcome = outcome_with_state(days, 5, tags=tags)
+        handed = state.for_follower(outcome.state, days.rig.store.finish(days.session, [outcome]).state_version, 0.0)
+        assert state.from_predecessor("sum", handed, 0.0) == state.load(days.rig.store, "next", "sum")
+
+
+@pytest.mark.parametrize(("age_s", "first_run", "runs"), [(-600, True, [5, 7, 7]), (1, True, [5, 7]),
+                                                          (-600, False, [5, 7])], ids=["handed", "late", "rerun"])
+def test_a_handed_state_never_replaces_one_that_was_cleared(days, monkeypatch, age_s, first_run, runs):
+    monkeypatch.setattr("callboard.backends.executors.runs.job_runner.is_fresh", lambda *_: True)  # by the rig's clock
+    store, outcome = days.rig.store, outcome_with_state(days, 5)
+    version = store.finish(days.session, [outcome]).state_version
+    handed = state.for_follower(outcome.state, version, boot_ns() / NS - age_s)
+    days.queue.push(add.bind(7))
+    days.lead()
+    state.forget(store, "sum")
+    Outbox(store, print).finish(days.session, [days.execute(days.take()._replace(state=handed, first_run=first_run))])
+    days.work(60)
+    assert (days.queue.state("sum"), RUNS) == ({"sum": 7}, runs)

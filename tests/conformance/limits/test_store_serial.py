@@ -107,3 +107,34 @@ def test_followers_that_return_keep_their_order_across_leaders(rig: Rig, cluster
     cluster.elect()
     assert cluster.drain() == "e f g h"
     assert (rig.state("g"), rig.record("g").attempts) == (JobState.COMPLETED, 1)
+
+
+@pytest.mark.parametrize("then", [
+    lambda cluster: cluster.end("fg"), lambda cluster: cluster.end("f", OutcomeKind.FAILED, error=BOOM),
+    lambda cluster: cluster.rig.store.push(serial("x", key="other")),
+], ids=["last", "failure", "other key"])
+def test_the_changes_of_a_batch_wait_until_one_may_start_a_job(rig: Rig, cluster: Cluster, then):
+    def run_s() -> float | None:
+        return cluster.leader.admission_control.batches_run_s(rig.store.read_feed(rig.epoch, 100).feed)
+
+    cluster.allow_batches()
+    rig.store.push(serial(*"abcdefg"))
+    for _ in range(2):
+        cluster.end(cluster.take())
+    assert cluster.take() == "defg"
+    cluster.end("de")
+    rig.store.push(serial("h"))
+    assert run_s()
+    then(cluster)
+    assert run_s() is None
+
+
+def test_batches_grow_although_the_wait_list_empties_between_pushes(rig: Rig, cluster: Cluster):
+    cluster.allow_batches()
+    rig.store.push(serial(*"abc"))
+    cluster.end(cluster.take())
+    assert cluster.take() == "bc"
+    cluster.end("b")
+    rig.store.push(serial(*"defg"))
+    cluster.end("c")
+    assert cluster.drain() == "defg"

@@ -120,7 +120,7 @@ def finish_without_a_lock(patch: Patch) -> None:
 
 def batch_completed_whoever_runs_it(patch: Patch) -> None:
     """Bulk completion compares only the jobs' numbers."""
-    edited("changes.complete_held", "h.session = $5::bigint AND h.epoch = t.epoch AND h.hand = t.hand", "true", patch)
+    edited("changes.complete_held", "h.session = $9::bigint AND h.epoch = t.epoch AND h.hand = t.hand", "true", patch)
 
 
 def flagged_range_stays_plain(patch: Patch) -> None:

@@ -8,13 +8,13 @@ from notificationkit import Ear, await_end
 from workflowkit import jobs_of, step
 
 from callboard.backends.store.sql.node import NodePart
-from callboard.core.records import JobState, Outcome, OutcomeKind, UniqueUntil
+from callboard.core.records import FinishReceipt, JobState, Outcome, OutcomeKind, UniqueUntil
 
 pytestmark = pytest.mark.parametrize("rig", ["memory", "postgresql"], indirect=True)
 
 
 def completed(jobs):
-    return [Outcome(job.held, OutcomeKind.COMPLETED) for job in jobs]
+    return [Outcome(job.held, OutcomeKind.COMPLETED, result=job.id.encode()) for job in jobs]
 
 
 def test_keys_are_freed_and_waiters_and_the_leader_are_notified(rig, monkeypatch):
@@ -27,7 +27,7 @@ def test_keys_are_freed_and_waiters_and_the_leader_are_notified(rig, monkeypatch
     jobs = sorted(rig.run(session, 6), key=lambda job: job.id, reverse=True)
     ears = await_end(rig, "awaited")[0], Ear(rig.another(), "flows")
     monkeypatch.delattr(NodePart, "finish")
-    assert rig.store.finish(session, completed(jobs)) == (6, (), ())
+    assert rig.store.finish(session, completed(jobs)) == FinishReceipt(6, ())
     assert all(ear.wait_notified() for ear in ears)
     assert [one.job_id for one in rig.store.read_feed(rig.epoch, 10).feed] == ["~keyed", "flow~a"]
     assert {(job.state, job.attempts) for job in rig.store.records([job.id for job in jobs])} == {
@@ -43,3 +43,15 @@ def test_stale_job_is_reported_and_the_others_complete_once(rig):
     second = second._replace(token=second.token._replace(epoch=second.token.epoch + 1))
     assert rig.store.finish(session, completed([first, second])).stale == (second.held,)
     assert (rig.counts().completed, rig.state("b")) == (1, JobState.RUNNING)
+
+
+def test_each_result_is_kept_for_its_own_time_however_many_options_there_are(rig, monkeypatch):
+    for ttl_s in range(20):
+        rig.push(str(ttl_s), result_ttl_s=ttl_s * 1_000.0)
+    session = rig.node(capacity=20)
+    jobs = rig.run(session, 20)
+    monkeypatch.delattr(NodePart, "finish")
+    rig.store.finish(session, completed(jobs))
+    assert rig.record("0").result is None
+    rig.clock.advance(17_500)
+    assert [result for job in jobs if (result := rig.record(job.id).result)] == [b"18", b"19"]

@@ -15,8 +15,9 @@ from sqlrows import MISPLACED
 from storekit import BOOM, WAIT_S, Rig, held, ids
 from storeplaces import PLACES, rigs
 
-from callboard.core.kv.kinds import PROGRESS
-from callboard.core.kv.values import ByIds, Change, Move
+from callboard.core.durable import state
+from callboard.core.kv.kinds import PROGRESS, STATE
+from callboard.core.kv.values import ByIds, Change, Expect, Move, Put
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import CancelResult, JobState, Outcome, OutcomeKind, Progress
 
@@ -140,9 +141,25 @@ def test_operation_behind_a_finish_sees_the_outcome(rig: Rig, count: int):
         operations = [Background(partial(other.await_end, "a")), Background(partial(third.cancel, "a"))]
         return [operation.is_done(WAIT_S) and operation.result for operation in operations]
 
-    outcomes = [one._replace(result=b"1") for one in ends(jobs)]  # else PostgreSQL commits in the same round trip
+    outcomes = ends(jobs)
+    outcomes[-1] = outcomes[-1]._replace(progress=(1.0, ""))  # else PostgreSQL commits in the same round trip
     record, answer = behind(rig.store, partial(rig.store.finish, session, outcomes), both)
     assert (record.state, answer) == (JobState.COMPLETED, CancelResult.TOO_LATE)
+
+
+def test_a_finish_behind_a_write_of_its_state_is_stale(rig: Rig):
+    def write(data: bytes) -> None:
+        version = state.load(rig.store, "a", "k").version
+        rig.store.apply_changes([Change([Put(STATE, "k", data)], [Expect(STATE, "k", version)])])
+
+    session = rig.node()
+    (job,) = running(rig, session, 1)
+    rig.store.await_end("a")  # like an admitted job, it now has a row for its flags
+    write(b"read")
+    save = state.save_with_outcome((job.id, job.token), state.load(rig.store, job.id, "k"), b"the job's", b"")
+    finish = partial(rig.another().finish, session, [Outcome(job.held, OutcomeKind.COMPLETED, state=save)])
+    assert behind(rig.store, partial(write, b"another's"), finish).stale == (job.held,)
+    assert (state.load(rig.store, job.id, "k").data, rig.state("a")) == (b"another's", JobState.RUNNING)
 
 
 def test_a_purge_takes_a_job_that_is_assigned_meanwhile(rig: Rig):

@@ -39,6 +39,29 @@ def everything():
     assert queue.results(queue.push_many([double.bind(2), double.bind(3)]), timeout=100) == [4, 6]
     return [preloaded, job.state["n"], *{"psycopg", "pymysql", "redis", "sqlite3"}.intersection(sys.modules)]
 
+READS = []
+
+@callboard.job(serial="counter", max_attempts=1)
+async def count(size):
+    from callboard.backends.durable.job_steps import JobSteps
+    from callboard.core.durable import state
+
+    if not READS:
+        READS.append(load := state.load_many)
+        state.load_many = lambda *args: READS.append(args) or load(*args)
+        state.HANDED_MAX_AGE_S = 600
+        del JobSteps.complete  # which needs a thread
+    own = callboard.current_job().state
+    own["n"] = own.get("n", 0) + 1
+    return [own["n"], len(READS), bytes(size)]
+
+@callboard.job(max_attempts=1)
+def reads_of_100():
+    sizes = [0] * 99 + [100_000]
+    results = queue.results(queue.push_many([count.bind(size) for size in sizes]), timeout=100)
+    assert [(n, len(data)) for n, _, data in results] == list(enumerate(sizes, 1))
+    return results[-1][1]
+
 @callboard.job
 def fan_out(jobs=5):
     return queue.results([queue.push(in_transaction.bind(n, jobs)) for n in range(jobs)], timeout=100)
@@ -84,6 +107,15 @@ def test_durable_job_loads_no_driver_and_finds_its_code_loaded(place, monkeypatc
     monkeypatch.setenv("CALLBOARD_PAYLOAD_KEY", place.env["CALLBOARD_PAYLOAD_KEY"])
     with place.node():
         assert result_of(place, "everything") == [True, 2]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("place", ["sqlite", "postgresql", "mariadb", "redis"], indirect=True)
+def test_followers_read_no_state_and_async_jobs_save_it_without_a_thread(place, monkeypatch):
+    place.env["CALLBOARD_PAYLOAD_KEY"] = "a payload key of 32 characters!!"
+    monkeypatch.setenv("CALLBOARD_PAYLOAD_KEY", place.env["CALLBOARD_PAYLOAD_KEY"])
+    with place.node("--executor", "asyncio", "--queue", "default:100"):
+        assert result_of(place, "reads_of_100") < 100
 
 
 @pytest.mark.slow

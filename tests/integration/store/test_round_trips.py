@@ -20,6 +20,8 @@ from callboard.backends.cluster.redis import open_redis_cluster
 from callboard.backends.cluster.server.mariadb import MariadbCluster
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql import open_mariadb, open_postgresql
+from callboard.backends.store.sql.node import MANY
+from callboard.core.durable import state
 from callboard.core.error_record import encode_error
 from callboard.core.leader.unroutable import unroutable_list
 from callboard.core.limits.key_spec import KeySpec, pack_key_spec
@@ -254,9 +256,27 @@ def test_a_finish(counted, kind):
     assert counted.count(lambda: counted.store.finish(counted.sessions[0], outcomes)) <= 2
 
 
+@pytest.mark.parametrize("jobs", [1, 10])
+def test_results_states_and_waiters_add_none_to_a_finish(counted, jobs):
+    def finish(*, is_plain: bool) -> Callable[[], Any]:
+        outcomes = [Outcome(one, OutcomeKind.COMPLETED) for one in counted.running(jobs)]
+        for at, outcome in enumerate(() if is_plain else outcomes):
+            _, job_id, token = outcome.held
+            counted.store.await_end(job_id)
+            save = state.save_with_outcome((job_id, token), state.load(counted.store, job_id, f"k{at}"), b"s", b"r")
+            outcomes[at] = outcome._replace(result=b"r", state=save)
+        return lambda: counted.store.finish(counted.sessions[0], outcomes)
+
+    finish(is_plain=False)()  # the store prepares its statements, and learns the jobs' options
+    reads_flags = counted.kind != "postgresql" and jobs >= MANY  # as for any job with a key
+    assert counted.count(finish(is_plain=False)) == counted.count(finish(is_plain=True)) + reads_flags
+    assert sum(count.completed for count in counted.store.counts()) == 3 * jobs
+
+
 def test_a_start_mark(counted):
     held = counted.running(3)
-    assert counted.count(lambda: counted.store.mark_started(counted.sessions[0], held)) <= 2
+    most = 1 if counted.kind == "postgresql" else 2
+    assert counted.count(lambda: counted.store.mark_started(counted.sessions[0], held)) <= most
 
 
 def test_promoting_due_jobs_stays_within_its_round_trips(counted):

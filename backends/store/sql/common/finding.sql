@@ -65,13 +65,13 @@ SELECT pack, till FROM callboard_hands {by callboard_hands_pack} WHERE pack {int
 SELECT {part job} FROM (SELECT pack, 0 AS place FROM callboard_packs WHERE pack {ints ?}) AS j
 {part joins_by first 0}
 
--- Of locked single jobs, those whose completion frees no unique key and notifies no client: see completion.py.
+-- Of locked single jobs, those whose completion frees no unique key: see completion.py.
 -- name: tracked
-SELECT j.pack, j.gated, l.pack IS NOT NULL, coalesce(l.due_ms, j.due_ms) FROM (
+SELECT j.pack, j.gated, l.flags, coalesce(l.due_ms, j.due_ms) FROM (
     SELECT pack, gate IS NOT NULL AS gated, due_ms FROM callboard_packs {by callboard_packs_pack}
     WHERE pack {ints ?} AND unique_key IS NULL) AS j
 {beside callboard_lives l pack = j.pack AND l.place = 0}
-WHERE coalesce(l.step, 0) = 0 AND (coalesce(l.flags, 0) & 3) = 0
+WHERE coalesce(l.step, 0) = 0 AND (coalesce(l.flags, 0) & 1) = 0
 
 -- A `NewWaiter`: a waiting single job that has neither run nor an expiry time.
 -- name: new_waiters

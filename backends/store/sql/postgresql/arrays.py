@@ -131,5 +131,10 @@ def kinds(statement: str) -> tuple[type[Array], ...]:
 
 
 def columns(statement: str, rows: Sequence[tuple[object, ...]]) -> list[Array]:
+    """Transpose rows into the arrays that a statement takes."""
+    return transposed(kinds(statement), rows)
+
+
+def transposed(classes: Sequence[type[Array]], rows: Sequence[tuple[object, ...]]) -> list[Array]:
     """Transpose rows into one array per column."""
-    return [kind(column) for kind, column in zip(kinds(statement), zip(*rows, strict=True), strict=True)]
+    return [kind(column) for kind, column in zip(classes, zip(*rows, strict=True), strict=True)]

@@ -35,3 +35,18 @@ INSERT INTO callboard_notes (kind, id, version, line, place, data)
 SELECT 'status', ?1::text, ?4::bigint, '', now_ms, ?2::bytea FROM clock
 ON CONFLICT (id, kind) DO UPDATE SET version = excluded.version, place = excluded.place, data = excluded.data
 RETURNING place
+
+-- Marks the starts of single jobs, and returns those that run with these tokens.
+-- name: mark_singles
+WITH running AS MATERIALIZED (
+    SELECT k.pack FROM (
+        SELECT * FROM unnest(?1::bigint[], ?2::text[], ?3::bigint[], ?4::bigint[]) AS t (pack, id, epoch, hand)
+        WHERE t.id = (SELECT p.id FROM callboard_packs p WHERE p.pack = t.pack AND p.jobs = 1) ORDER BY pack) AS k
+    CROSS JOIN LATERAL (
+        SELECT 1 FROM callboard_hands WHERE pack = k.pack AND till = 1
+            AND (session = ?5::bigint AND epoch = k.epoch AND hand = k.hand AND taken_ms IS NOT NULL) IS TRUE {lock}) AS x
+    WHERE {part same_store ?7 ?8}),
+marked AS (
+    UPDATE callboard_hands SET started_ms = (SELECT {part now_ms ?6})
+    WHERE pack = ANY (ARRAY(SELECT pack FROM running)) AND (started_ms IS NULL) IS TRUE)
+SELECT ARRAY(SELECT pack FROM running) WHERE {part same_store ?7 ?8}

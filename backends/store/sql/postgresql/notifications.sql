@@ -74,7 +74,12 @@ SELECT pg_notify({part leader_channel ?1}, ?2::text) FROM callboard_store
 WHERE one = 1 AND (epoch <> ?3::bigint OR owner <> ?4::text)
 
 -- The same after `changes.complete_held`, if one of its jobs is in the change feed. Other processes pass an epoch of 0.
+-- It also notifies those who await the jobs that have completed.
 -- name: send_for_ended
 SELECT 'flows', pg_notify({part leader_channel ?1}, ?2::text) FROM callboard_store
 WHERE one = 1 AND CASE WHEN epoch <> ?3::bigint OR owner <> ?4::text THEN EXISTS (
     SELECT 1 FROM callboard_packs WHERE pack = ANY (?5::bigint[]) AND (gate IS NOT NULL OR strpos(id, '~') > 0) IS TRUE) END
+UNION ALL
+SELECT 'awaited', pg_notify(?1::text, ?7::text || t.id) FROM unnest(?5::bigint[], ?6::text[]) AS t (pack, id)
+WHERE (SELECT (SELECT e.state FROM callboard_ends e WHERE e.pack = t.pack AND e.till = 1)
+    FROM callboard_lives l WHERE l.pack = t.pack AND l.place = 0 AND (l.flags & 2) <> 0) = 4

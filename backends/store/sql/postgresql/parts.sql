@@ -87,3 +87,64 @@ concat($1::text, (
 concat($1::text, (
     SELECT concat('_', $2) FROM callboard_notes
     WHERE id = (SELECT z.boot_id FROM callboard_sessions z WHERE z.session = $2) AND kind || '' = 'status'))
+
+-- Completes single jobs, or none if one is stale, is to be stopped, runs its hook, or has a result and options that are
+-- not among ?7, whose result TTLs are ?8. The jobs are locked by an earlier statement, so this one sees their flags.
+-- Each count of rows makes a write wait for the one before: all transactions lock keys, counters and held jobs in this
+-- order. An awaited job keeps its flag, for notifications.send_for_ended.
+-- name: complete_singles
+fit AS MATERIALIZED (
+    SELECT t.*, h.queue, h.assigned_ms, h.taken_ms, h.started_ms, p.unique_key, p.gate IS NOT NULL AS gated, l.flags,
+        coalesce(l.due_ms, p.due_ms) AS due_ms, strpos(t.id, '~') > 0 AS member, p.options,
+        CASE WHEN t.result IS NULL THEN 0 ELSE (?8::bigint[])[array_position(?7::bytea[], p.options)] END AS ttl_ms
+    FROM unnest(?1::bigint[], ?2::text[], ?3::bigint[], ?4::bigint[], ?5::bytea[], ?6::bigint[])
+        WITH ORDINALITY AS t (pack, id, epoch, hand, result, has_state, n)
+    {beside callboard_hands h pack = t.pack AND h.till = 1}
+    {beside callboard_packs p pack = t.pack}
+    {beside callboard_lives l pack = t.pack AND l.place = 0 AND h.plain = 0}
+    WHERE h.session = ?9::bigint AND h.epoch = t.epoch AND h.hand = t.hand AND h.taken_ms IS NOT NULL
+        AND p.id = t.id AND p.jobs = 1 AND coalesce(l.step, 0) = 0 AND (coalesce(l.flags, 0) & 1) = 0
+        AND (t.has_state = 0 OR l.flags IS NOT NULL)),
+sure AS MATERIALIZED (
+    SELECT *, (SELECT {part now_ms ?10}) AS now_ms FROM fit
+    WHERE (SELECT count(ttl_ms) FROM fit) = cardinality(?1::bigint[]) AND {part same_store ?11 ?12}
+        AND NOT EXISTS (SELECT 1 FROM conflicts)),
+gone AS (DELETE FROM callboard_hands WHERE pack = ANY (ARRAY(SELECT pack FROM sure))),
+ended AS (
+    INSERT INTO callboard_ends (pack, first, till, state, finished_ms, epoch, hand, hand_place, outcome, node,
+        assigned_ms, taken_ms, started_ms, results_until_ms, results)
+    SELECT pack, 0, 1, 4, now_ms,
+        epoch, hand, 0, 0, (SELECT node FROM callboard_sessions WHERE session = ?9::bigint), assigned_ms, taken_ms,
+        started_ms, CASE WHEN ttl_ms > 0 THEN now_ms + ttl_ms END, CASE WHEN ttl_ms > 0 THEN result END
+    FROM sure),
+lived AS (
+    UPDATE callboard_lives SET attempts = attempts + 1, error = NULL,
+        flags = CASE WHEN pack = ANY (ARRAY(SELECT pack FROM sure WHERE has_state <> 0)) THEN flags | 4 ELSE flags END
+    WHERE pack = ANY (ARRAY(SELECT pack FROM sure WHERE flags IS NOT NULL))),
+feed AS (
+    INSERT INTO callboard_news (id, state, data) SELECT id, 4, data FROM (
+        SELECT 2 * n AS n, id, result AS data FROM sure WHERE member
+        UNION ALL SELECT 2 * n + 1, '~' || id, convert_to(due_ms::text, 'UTF8') FROM sure WHERE gated
+        ORDER BY n) AS items),
+freed AS (
+    DELETE FROM callboard_keys k
+    WHERE k.unique_key = ANY (ARRAY(SELECT unique_key FROM sure WHERE unique_key IS NOT NULL))
+        AND (k.until_ms IS NULL AND (k.unique_key, k.id) IN (SELECT unique_key, id FROM sure)) IS TRUE
+    RETURNING 1),
+queues AS MATERIALIZED (SELECT queue, count(*) AS jobs FROM sure GROUP BY queue ORDER BY queue COLLATE "C"),
+counted AS (
+    INSERT INTO callboard_counts AS c (queue, shard, delayed, ready, assigned, running, failed, finished, completed,
+        cancelled)
+    SELECT queue, {part own_shard}, 0, 0, 0, -jobs, 0, jobs, jobs, 0 FROM queues WHERE (SELECT count(*) FROM freed) >= 0
+    ON CONFLICT (queue, shard) DO UPDATE SET running = c.running + excluded.running,
+        finished = c.finished + excluded.finished, completed = c.completed + excluded.completed
+    RETURNING 1),
+released AS (
+    INSERT INTO callboard_held AS c (session, queue, side, held)
+    SELECT ?9::bigint, queue, 1, -jobs FROM queues WHERE (SELECT count(*) FROM counted) >= 0
+    ON CONFLICT (session, queue, side) DO UPDATE SET held = c.held + excluded.held)
+
+-- name: completed_singles
+SELECT count(*), bool_or(member OR gated), array_agg(id) FILTER (WHERE (flags & 2) <> 0),
+    ARRAY(SELECT DISTINCT options FROM fit WHERE ttl_ms IS NULL)
+FROM sure

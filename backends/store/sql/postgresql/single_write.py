@@ -1,4 +1,4 @@
-"""Writes that take a single statement: running jobs' steps or completions, the push of one job, a status.
+"""Writes that take a single statement: running jobs' starts, steps or completions, the push of one job, a status.
 
 If a condition fails for any of them, the statement writes nothing and the general path takes over.
 """
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 from callboard.backends.store.sql.completion import is_completion
 from callboard.backends.store.sql.new_jobs import single_row
 from callboard.backends.store.sql.versions import SCHEMA_VERSION
-from callboard.core.kv.kinds import STEP
+from callboard.core.kv.kinds import STATE, STEP
 from callboard.core.kv.values import ABSENT, Change, Put
 from callboard.core.leader.direct_dispatch import may_dispatch
 from callboard.core.leader.due import DUE_TOPIC
@@ -20,11 +20,15 @@ from callboard.core.storage.batches import shared_of
 from callboard.core.storage.ids import BATCH_SPAN, split_id
 from callboard.core.storage.placement import waits_for_others
 
+from .arrays import Blobs, Ints, Texts, transposed
+
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
     from callboard.backends.store.sql.new_jobs import SingleRow
-    from callboard.core.records import Completed, NewJob
+    from callboard.core.records import Completed, Held, NewJob
+
+    from .arrays import Array
 
 _WRITE_FIELDS: Final = 3
 """The fields that a step's change sets: `writes`, `expects` and `run`."""
@@ -74,17 +78,38 @@ def _step_write(write: Change, test: Change) -> StepWrite | None:
     return StepWrite(job_id, batch_id, position, token.epoch, assignment, page, version, data, other.id)
 
 
-def completions(outcomes: Sequence[Outcome | Completed]) -> list[tuple[int, str, int, int]]:
-    """Return the rows of `changes.complete_held` if all are of distinct single jobs with nothing to store."""
+def single_runs(runs: Iterable[Held]) -> list[tuple[int, str, int, int]]:
+    """Return each run's batch, id, epoch and assignment, if all are of distinct single jobs; else nothing."""
     rows: dict[int, tuple[int, str, int, int]] = {}
-    for one in outcomes:
-        if not (isinstance(one, Outcome) and is_completion(one) and one.result is None):
-            return []
-        ref, job_id, (epoch, seq) = one.held
+    for ref, job_id, (epoch, seq) in runs:
         if ref % BATCH_SPAN or seq % ASSIGNMENT_SPAN or ref in rows or split_id(job_id):
             return []
         rows[ref] = ref // BATCH_SPAN, job_id, epoch, seq // ASSIGNMENT_SPAN
     return list(rows.values())
+
+
+class Completions(NamedTuple):
+    """The arrays of `changes.complete_held`, and those that `changes.complete_held_with_states` adds."""
+
+    jobs: list[Array]
+    keys: list[str]
+    writes: list[Array]
+
+
+def completions(outcomes: Sequence[Outcome | Completed]) -> Completions | None:
+    """Return the arrays if all are completions of distinct single jobs, and none clears or shares a state."""
+    singles = [one for one in outcomes if isinstance(one, Outcome) and is_completion(one)]
+    if len(singles) < len(outcomes) or not (runs := single_runs(one.held for one in singles)):
+        return None
+    saves = sorted(one.state for one in singles if one.state is not None)
+    keys = [save.key for save in saves]
+    if len(set(keys)) < len(keys) or any(write.data is None for save in saves for write in save.writes):
+        return None
+    writes = [(*write, save.version if (write.kind, write.id) == (STATE, save.key) else None)
+              for save in saves for write in save.writes]
+    jobs = [*transposed((Ints, Texts, Ints, Ints), runs), Blobs([one.result for one in singles]),
+            Ints([int(one.state is not None) for one in singles])]
+    return Completions(jobs, keys, transposed((Texts, Texts, Blobs, Texts, Ints, Ints), writes) if writes else [])
 
 
 # The push of a single job as one statement, in a transaction of its own or in a caller's. In any unusual case the

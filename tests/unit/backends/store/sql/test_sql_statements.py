@@ -15,7 +15,7 @@ from callboard.core.errors import InvalidArgument
 PACKAGES = files("callboard.backends.store.sql"), files("callboard.backends.cluster")
 DIALECTS = {"sqlite": sqlite_dialect, "postgresql": postgresql_dialect, "mariadb": mariadb_dialect,
             "mysql": mysql_dialect}
-COMPLETED = {"changes.complete_held"}
+COMPLETED = {"changes.complete_held", "changes.complete_held_with_states", "node.mark_singles"}
 FOLDED = {"prune.caller_counts", "prune.drop_caller_counts", "prune.status"}
 POLLED = {"notifications.sent", "notifications.wait", "notifications.drop_old", "notifications.drop_all",
           "notifications.woken", "notifications.drop"}
