@@ -126,7 +126,7 @@ def a_range_has_jobs_that_differ(_real, before, job):
 
 @instead_of(nodes, "_may_end", finishing.test_a_run_that_names_its_jobs_wrongly_is_stale,
             partial(finishing.test_a_job_that_is_anothers_by_now_is_stale_and_the_rest_of_the_run_completes,
-                    position=2))
+                    place=2))
 def tokens_are_not_compared(real, row, outcome):
     return real(row, outcome._replace(held=outcome.held._replace(token=row.token)))
 
