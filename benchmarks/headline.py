@@ -18,7 +18,7 @@ QUEUES = {
 APPS = tuple(one.name for one in CONTENDERS if one.group == APP)
 ONCE = frozenset({"callboard-redis-thread", "saq", "celery-prefork", "rq-simple", "bullmq", "procrastinate",
                   "graphile"})
-"""Measured in the first turn only: no ratio of rates or times rests on them."""
+"""Measured in the first turn only: they are seldom or never part of a ratio of rates or times."""
 _LOADS = {"load": frozenset({"backlog plain", "backlog keys", "backlog steps", "reply asleep"}),
           "remote": frozenset({"backlog steps"})}
 PLAN = (

@@ -22,6 +22,7 @@ _QUEUE_COLUMNS = (("empty jobs/s", "drain noop", 0), ("jobs/s of 10 ms", "drain 
                   ("bulk pushes/s", "bulk push", 0), ("single pushes/s", "single push", 0),
                   ("push to start, p50, ms", "idle p50", 1), ("PSS, MiB", "pss", 0))
 _LOAD_COLUMNS = (("steps/s", "backlog steps rate", 0), ("commits a step", "backlog steps commits", 2),
+                 ("CPU a step, ms", "backlog steps cpu", 1),
                  ("empty jobs/s", "backlog plain rate", 0), ("with 100 keys", "backlog keys rate", 0),
                  ("reply, p50, ms", "reply asleep ms", 1))
 _PAGE = """\
