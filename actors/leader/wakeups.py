@@ -16,7 +16,6 @@ from callboard.core.durable.wakeups import (
     calls_for_parents,
     completed_children,
     is_gathered,
-    only_with,
     stays,
     wake_up,
 )
@@ -31,7 +30,7 @@ from callboard.core.workflows.progress import plan_of
 from callboard.core.workflows.stored_plans import CALLS_MAX
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Container, Mapping, Sequence
 
     from callboard.actors.leader.round_writer import RoundWriter
     from callboard.core.kv.values import KvEntry
@@ -39,10 +38,13 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch, FlowChanges
 
 
-def wake(store: FlowStore, writer: RoundWriter, found: FlowChanges) -> None:
-    """Add to a round the wake-up calls that are due, and those for the parents of children that have ended."""
+def wake(store: FlowStore, writer: RoundWriter, found: FlowChanges, concluded: Container[str] = ()) -> None:
+    """Add to a round the wake-up calls that are due, and those for the parents of children that have ended.
+
+    `concluded` has children whose completion is known to wake nobody.
+    """
     due = {entry: call_in(entry) for entry in found.calls if entry.position <= found.now_ms}
-    parents = calls_for_parents(found.feed) + _calls_after_purge(store, writer.epoch, found)
+    parents = calls_for_parents(found.feed, concluded) + _calls_after_purge(store, writer.epoch, found)
     meant = waiters(store, [*filter(None, due.values()), *parents])
     completed = completed_children(found.feed)
     _drop_gathered(writer, meant, [call for call in parents if call.mailbox_id in completed])
@@ -78,16 +80,10 @@ def _drop_gathered(writer: RoundWriter, meant: dict[WakeRequest, list[KvEntry]],
                                     for one in over)))
 
 
-def with_parents(store: FlowStore, write: RoundWrite, ends: Mapping[WakeRequest, Change], now_ms: int) -> RoundWrite:
-    """Add to a write the wake-ups of the parents whose children it ends. The change feed covers any that it misses."""
-    if not (meant := {call: woken for call, some in waiters(store, list(ends)).items()
-                      if (woken := [one for one in some if not is_gathered(one)])}):
-        return write
-    seen, moved = _seen(store, meant, now_ms), write.moved
-    wakeups = {waiter_of(one): only_with(change, ends[call]) for call, some in meant.items() for one in some
-               if waiter_of(one) not in moved and (change := wake_up(one, seen)) is not None}
-    has_delayed = any(seen.states[job_id] is JobState.DELAYED for job_id in wakeups)
-    return RoundWrite((*write.changes, *wakeups.values()), readies_others=write.readies_others or has_delayed)
+def unawaited(store: FlowStore, children: Sequence[str]) -> set[str]:
+    """Return those of these ended children for which no job sleeps. None will: it checks after registering its wait."""
+    return {call.mailbox_id for call, parents in waiters(store, [WakeRequest(child, "") for child in children]).items()
+            if not parents}
 
 
 def waiters(store: FlowStore, calls: Sequence[WakeRequest]) -> dict[WakeRequest, list[KvEntry]]:

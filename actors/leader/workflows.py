@@ -11,17 +11,17 @@ from callboard.actors.leader.admission import GATHER_S, AdmissionControl
 from callboard.actors.leader.inboxes import check_inboxes, inboxes_to_check
 from callboard.actors.leader.round_writer import RoundWriter
 from callboard.actors.leader.sagas import Logged, check_sagas, follow_dependents
-from callboard.actors.leader.wakeups import waiters, wake, with_parents
+from callboard.actors.leader.wakeups import unawaited, wake
 from callboard.core.durable.children import parents_of
 from callboard.core.durable.refusals import with_refused_as_waiting
 from callboard.core.durable.sagas import check_parked, checks_now
-from callboard.core.durable.wakeups import early_calls
 from callboard.core.leader.check_budget import CheckBudget
-from callboard.core.leader.deferred_acks import DEFER_MS, has_only_feed, may_defer
+from callboard.core.leader.deferred_acks import DEFER_MS, ITEMS_MAX, has_only_feed, may_defer
 from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import FlowEnd, JobState
 from callboard.core.storage.change_feed import LIMITED
+from callboard.core.storage.ids import CHILD
 from callboard.core.storage.job_states import states_of
 from callboard.core.workflows.plan import Root
 from callboard.core.workflows.progress import AGAIN_S, CHECK_ENDED_S, all_to_check, moves_of, plan_of
@@ -120,12 +120,13 @@ def _read(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str], ad
 
 
 def _process(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges, admission: AdmissionControl | None,
-             checks: RoutineChecks | None, *, assign: Assign | None = None) -> Advanced:
+             checks: RoutineChecks | None, *, assign: Assign | None = None,
+             concluded: Collection[str] = ()) -> Advanced:
     """Decide on what a round has read, and store that in one write. With `assign`, it also assigns jobs."""
     writer, logged = RoundWriter(store, epoch, assign), list[Logged]()
     if inbox_ids := inboxes_to_check(found):  # before their ends are acknowledged, and their wake-up requests deleted
         logged = check_inboxes(cast("JobStore", store), epoch, inbox_ids)[1]
-    wake(store, writer, found)  # no later than the acknowledgement of a child's end
+    wake(store, writer, found, concluded)  # no later than the acknowledgement of a child's end
     done = _advance_flows(store, writer, limit, found, checks)
     asked = [one for one in found.feed if one.job_id.startswith(LIMITED)]
     goes_on = done.goes_on or bool(inbox_ids)
@@ -157,11 +158,8 @@ def _advance_flows(store: FlowStore, writer: RoundWriter, limit: int, found: Flo
     if found.saga_ms is not None:
         updates, sagas = follow_dependents(store, found.flows, updates)
     ended = tuple((move.flow, move.end) for move in moves if move.end is not None)
-    changes = dict(zip((move.flow for move in updates), store.flow_changes(updates), strict=True))
-    write = RoundWrite((*checks_now(store, sagas), *changes.values()),
-                       readies_others=any(move.begin or move.retry or move.rerun for move in updates))
-    writer.add(with_parents(store, write, {call: changes[call.mailbox_id] for call in early_calls(ended)},
-                            found.now_ms))
+    writer.add(RoundWrite((*checks_now(store, sagas), *store.flow_changes(updates)),
+                          readies_others=any(move.begin or move.retry or move.rerun for move in updates)))
     if checks is not None:
         checks.count(found, updates)
     unfinished = frozenset(move.flow for move in moves if move.check_s == AGAIN_S)
@@ -204,6 +202,7 @@ class Flows:
     def begin(self) -> None:
         """Reset for a new term."""
         self._admission.begin()
+        self._concluded = ()
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """See `AdmissionControl.plan`."""
@@ -218,8 +217,9 @@ class Flows:
         if not again and (left_s := self._defer_s(found)) > 0:
             return max(left_s, GATHER_S)
         self._defers_until_s = math.inf
-        done = _process(self._parts.store, epoch, limit, found, self._admission, self._checks, assign=self._assign)
-        self._concluded = ()
+        concluded, self._concluded = self._concluded, ()
+        done = _process(self._parts.store, epoch, limit, found, self._admission, self._checks, assign=self._assign,
+                        concluded=concluded)
         self._again = done.again
         self._gathers_until_s, self._admission.gather_s = self._parts.clock.boot_s() + self._admission.gather_s, 0.0
         for flow, end in done.ended:
@@ -228,9 +228,9 @@ class Flows:
                 self._parts.emit(DISPATCHER, "dispatcher.workflow_ended", job=flow, state=state)
         for event, fields in done.logged:
             self._parts.emit(DISPATCHER, event, **fields)
-        self._concluded = {call.mailbox_id
-                           for call, parents in waiters(self._parts.store, early_calls(done.ended)).items()
-                           if not parents}  # read after the write: a parent may have fallen asleep before it
+        children = [flow for flow, end in done.ended if end is FlowEnd.CONCLUDE and flow.startswith(CHILD)]
+        if len(children) <= ITEMS_MAX:  # after the write: a parent may have fallen asleep before it
+            self._concluded = unawaited(self._parts.store, children)
         next_s = min(one for one in (self._admission.next_s, done.next_s, POLL_S) if one is not None)
         return 0.0 if done.goes_on else next_s
 

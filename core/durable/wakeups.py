@@ -11,13 +11,13 @@ from callboard.core.kv.kinds import AWAITS, EVENT, WAKES
 from callboard.core.kv.values import ABSENT, Change, Drop, Expect, Move, Put, Sweep
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.limits.wait_lists import Joined
-from callboard.core.records import FlowEnd, JobState
+from callboard.core.records import JobState
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.ids import CHILD, is_member
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping, Sequence
+    from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 
     from callboard.core.kv.values import KvEntry
     from callboard.core.records import JobChange
@@ -25,8 +25,6 @@ if TYPE_CHECKING:
 FIRST_PAUSE_MS: Final = 10
 _DOUBLINGS_MAX: Final = 7
 """Backoff limit (1.3 s) of a wake-up call for a running job, which may take long to reach its wait."""
-EARLY_MAX: Final = 10
-"""Maximum parents to wake ahead of the change feed. Each costs a second read, which a backlog can't afford."""
 
 
 class WakeSnapshot(NamedTuple):
@@ -41,17 +39,11 @@ class WakeSnapshot(NamedTuple):
     holders: Collection[str]
 
 
-def calls_for_parents(feed: Iterable[JobChange]) -> list[WakeRequest]:
-    """Return wake-up calls for the parents of the child workflows that have ended."""
-    ended = [one.job_id for one in feed if one.job_id.startswith(CHILD) and one.state not in LIVE]
+def calls_for_parents(feed: Iterable[JobChange], concluded: Container[str] = ()) -> list[WakeRequest]:
+    """Return wake-up calls for the parents of the children that have ended, but for the completions in `concluded`."""
+    ended = [one.job_id for one in feed if one.job_id.startswith(CHILD) and one.state not in LIVE
+             and not (one.state is JobState.COMPLETED and one.job_id in concluded)]
     return [WakeRequest(mailbox_id, "") for mailbox_id in dict.fromkeys(ended) if not is_member(mailbox_id)]
-
-
-def early_calls(ended: Iterable[tuple[str, FlowEnd]]) -> list[WakeRequest]:
-    """Return calls for the parents of the children that a round has just ended; none if there are many."""
-    calls = [WakeRequest(flow, "") for flow, end in ended
-             if flow.startswith(CHILD) and end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP)]
-    return calls if len(calls) <= EARLY_MAX else []
 
 
 def called(call: WakeRequest, waiting: Iterable[KvEntry]) -> list[KvEntry]:

@@ -66,6 +66,8 @@ _LAST_CHARACTER: Final = "\U0010ffff"
 """A suffix that makes a prefix sort after all strings that start with it."""
 MANY: Final = 8
 """Minimum number of releases for the bulk path. From here on it saves more than a round trip for other jobs costs."""
+_LISTS_MIN: Final = 3
+"""From so many lists on, a read takes one statement for all, if the dialect has it."""
 _RELEASES: Final = (Event.ADMIT, Event.BEGIN)
 
 
@@ -101,10 +103,19 @@ class KvPart(Part):
         feed, lengths = ("feed.first", feed_max), ("kv.lengths", lengths_of)
         more: list[Call] = [*([feed] if feed_max else []), *([lengths] if lengths_of else [])]
         reads = list(dict.fromkeys(calls + more))
+        lists = [call for call in reads if call[0] == "kv.in_wait_list"]
+        if is_merged := len(lists) >= _LISTS_MIN and "kv.in_lists" in self._dialect.statements:
+            _, *columns = zip(*lists, strict=True)
+            reads = [("kv.in_lists", *map(self._dialect.array, columns)),
+                     *(call for call in reads if call[0] != "kv.in_wait_list")]
         with self._read_tx(*reads) if reads else self._row_tx() as tx:
             if epoch is not None:
                 tx.fenced(epoch)
             rows = {call: tx.run(*call).fetchall() for call in reads}
+        if is_merged:
+            rows.update({call: [] for call in lists})
+            for row in rows[reads[0]]:
+                rows[lists[row[0] - 1]].append(row[1:])
         entries = tuple(_entries(ask, rows[call], tx.now_ms) for ask, call in zip(asks, calls, strict=True))
         return Found(
             tx.now_ms, entries,

@@ -7,7 +7,6 @@ from durable_rig import Days
 
 import callboard
 from callboard.actors.leader import wakeups, workflows
-from callboard.core.durable.wakeups import EARLY_MAX
 from callboard.core.errors import StoreUnavailable
 from callboard.core.kv.kinds import WAKES
 from callboard.core.kv.values import InList
@@ -52,17 +51,18 @@ def calls(days):
 
 
 @pytest.mark.parametrize(("divisor", "result"), [(2, 0.5), (0, None)])
-def test_the_round_that_ends_a_child_wakes_its_parent(days, divisor, result):
+def test_the_round_after_a_childs_end_wakes_its_parent(days, divisor, result):
     job_id = days.queue.push(parent.bind(divisor))
     finish_ready(days)
     finish_ready(days)
+    assert one_round(days).goes_on
     assert (one_round(days).ready, days.rig.state(job_id), calls(days)) == (1, JobState.READY, ())
     assert (days.work(), days.result(job_id)) == (1, result)
 
 
 def test_many_parents_are_woken_from_the_change_feed(days, monkeypatch):
     monkeypatch.setattr(wakeups, "CALLS_MAX", 4)
-    ids = [days.queue.push(parent.bind(1)) for _ in range(EARLY_MAX + 1)]
+    ids = [days.queue.push(parent.bind(1)) for _ in range(11)]
     finish_ready(days)
     finish_ready(days)
     assert [one_round(days).ready for _ in range(2)] == [0, len(ids)]
@@ -87,7 +87,6 @@ def test_a_childs_end_stays_in_the_change_feed_until_its_parent_is_woken(days, m
     finish_ready(days)
     finish_ready(days)
     with monkeypatch.context() as patch:
-        patch.setattr(workflows, "early_calls", lambda _: [])
         one_round(days)
         patch.setattr(wakeups, "_seen", away)
         for _ in range(2):

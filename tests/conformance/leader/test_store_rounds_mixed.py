@@ -12,7 +12,6 @@ from callboard.core.kv.kinds import AWAITS, WAKES
 from callboard.core.kv.values import ByIds, Change, InList, Put
 from callboard.core.records import Assignment, Plan
 from callboard.core.records import JobState as S
-from callboard.core.workflows.stored_plans import PLAN
 
 
 @callboard.job(name="mixed_rounds.plain")
@@ -79,9 +78,14 @@ def wake_up_calls(days):
 def test_one_write_wakes_advances_admits_and_assigns(days, monkeypatch):
     parent_id, sleeper_id = days.queue.push(parent.bind()), days.queue.push(sleeper.bind())
     finish_ready(days)
+    child = days.execute(days.take())
     flow = days.queue.push(callboard.chain(plain.bind(), plain.bind()))
     _, next_of_key = (days.queue.push(plain.bind(), limit="key") for _ in range(2))
-    finish_ready(days)
+    days.lead()
+    others = [days.execute(job) for job in iter(days.take, None)]
+    days.finish(child)
+    assert one_round(days) == []
+    days.rig.store.finish(days.session, others)
     request_wake_up(days, sleeper_id)
     feed = days.rig.store.read_feed(days.rig.epoch, 500).feed
     monkeypatch.setattr(days.admission_control, "_clean_up", lambda *_: None)
@@ -93,8 +97,7 @@ def test_one_write_wakes_advances_admits_and_assigns(days, monkeypatch):
 
 
 @pytest.mark.parametrize("job", [sleeper, parent], ids=["event", "child"])
-def test_refused_wake_up_is_repeated(days, monkeypatch, job):
-    monkeypatch.setattr(workflows, "early_calls", lambda _: [])
+def test_refused_wake_up_is_repeated(days, job):
     job_id = days.queue.push(job.bind())
     finish_ready(days)
     if job is sleeper:
@@ -105,15 +108,6 @@ def test_refused_wake_up_is_repeated(days, monkeypatch, job):
     assert one_round(days, lambda: rewrite(days, AWAITS, job_id)) == [set()]
     days.rig.clock.advance(1)
     assert (one_round(days), wake_up_calls(days)) == ([{job_id}], ())
-
-
-def test_parent_sleeps_on_if_its_childs_end_is_refused(days):
-    job_id = days.queue.push(parent.bind())
-    finish_ready(days)
-    finish_ready(days)
-    (child,) = days.rig.store.read_feed(days.rig.epoch, 10).flows
-    assert one_round(days, lambda: rewrite(days, PLAN, child.flow)) == [set()]
-    assert one_round(days) == [{job_id}]
 
 
 def test_job_that_its_workflow_cancels_is_not_admitted_by_the_same_round(days):

@@ -6,6 +6,15 @@ SELECT id, version, line, place, data FROM callboard_notes WHERE kind || '' = ? 
 SELECT n.kind, n.id, n.version, n.line, n.place, n.data FROM unnest(?1::text[], ?2::text[]) AS t (kind, id)
 {beside callboard_notes n id = t.id AND n.kind || '' = t.kind} WHERE n.id IS NOT NULL
 
+-- name: in_lists
+SELECT t.n, e.id, e.version, e.line, e.place, e.data
+FROM unnest(?1::text[], ?2::text[], ?3::bigint[], ?4::bigint[], ?5::bigint[])
+    WITH ORDINALITY AS t (kind, line, lowest, highest, most, n)
+CROSS JOIN LATERAL (
+    SELECT id, version, line, place, data FROM callboard_notes
+    WHERE kind = t.kind AND line = t.line AND place >= t.lowest AND place <= t.highest ORDER BY place, id LIMIT t.most
+) AS e ORDER BY t.n, e.place, e.id
+
 -- name: versions
 SELECT id, version, place FROM callboard_notes WHERE kind || '' = ? AND id {texts ?} ORDER BY id {lock}
 

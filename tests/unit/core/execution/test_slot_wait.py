@@ -1,6 +1,6 @@
 """A parent waits in its slot for children that were short, and ever more rarely for others."""
 
-from callboard.core.durable.slot_wait import SKIPS_MAX, WAIT_MAX_S, SlotWait
+from callboard.core.durable.slot_wait import SKIPS_MAX, WAIT_MAX_S, SlotWait, aligned_s
 
 
 def tries_among(wait, children):
@@ -37,3 +37,14 @@ def test_one_slow_child_hardly_delays_the_first_poll_for_the_next():
     for waited_s in (*[0.005] * 10, WAIT_MAX_S):
         wait.succeeded(waited_s)
     assert wait.pause_s(0.0) < 0.006
+
+
+def test_parents_with_similar_pauses_poll_at_one_instant():
+    assert {aligned_s(100 + n / 1000, 0.025 + n / 10_000) for n in range(10)} == {100 + 1 / 32}
+
+
+def test_long_waits_in_the_past_delay_no_poll_beyond_the_time_of_a_wake_up():
+    wait = SlotWait()
+    for _ in range(100):
+        wait.succeeded(2.0)
+    assert wait.pause_s(0.0, 5.0) == 0.025
