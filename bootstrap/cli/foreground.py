@@ -5,7 +5,6 @@ from __future__ import annotations
 import inspect
 import os
 import sys
-from bdb import BdbQuit
 from contextlib import ExitStack, contextmanager, redirect_stdout
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -97,9 +96,9 @@ def _stopping_in(definition: JobDefinition) -> Generator[None]:
 
 def echo_raised(error: BaseException, *, debug: bool) -> int:
     """Print the job's traceback, open the debugger if asked, and return the exit code."""
-    from callboard.backends.executors.runs.job_runner import describe  # noqa: PLC0415 - as in load
+    from callboard.backends.executors.runs.job_runner import describe, is_debugger_exit  # noqa: PLC0415 - as in load
 
-    if isinstance(error, BdbQuit):
+    if is_debugger_exit(error):
         hint("the debugger was quit, which ended the job")
         return 1
     click.echo(printable_lines(describe(error).traceback), err=True, nl=False)

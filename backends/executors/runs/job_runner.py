@@ -662,11 +662,19 @@ def describe(error: BaseException) -> ErrorRecord:
         if lines := _captured_stderr(error):
             message = f"{message[:_MESSAGE_MAX]} Its stderr ends: {lines[-1]}"
             trace += "\n".join(["The end of the program's stderr:", *lines, ""])
-        elif type(error).__name__ == "BdbQuit":
+        elif is_debugger_exit(error):
             message = "breakpoint() needs a terminal, and a node's jobs have none: debug with `callboard run --pdb`"
         return error_record(type(error).__name__, message, trace)
     except MemoryError:
         return _OUT_OF_MEMORY
+
+
+def is_debugger_exit(error: BaseException) -> bool:
+    """Return True if pdb was quit. Since Python 3.14 it calls `sys.exit` for that."""
+    if not isinstance(error, SystemExit):
+        return type(error).__name__ == "BdbQuit"
+    return any(frame.name == "do_quit" and frame.filename.endswith("pdb.py")
+               for frame in traceback.extract_tb(error.__traceback__, -1))
 
 
 def _captured_stderr(error: BaseException | None) -> list[str]:
