@@ -87,7 +87,7 @@ CAUGHT_BY = {
     "rule_4_nobody_waits_for_what_was_added": 2,
     "rule_5_a_follower_never_returns": 24,
     "rule_5_a_follower_returns_to_the_back": 1,
-    "rule_5_the_leader_never_polls": 21,
+    "rule_5_the_leader_never_polls": 33,
     "rule_6_any_run_saves_the_state": 87,
     "rule_6_jobs_are_pushed_without_their_workflow": 4,
     "rule_6_the_leader_never_polls": 89,

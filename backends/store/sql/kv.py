@@ -102,12 +102,12 @@ class KvPart(Part):
         calls = [self._call_for(ask) for ask in asks]
         feed, lengths = ("feed.first", feed_max), ("kv.lengths", lengths_of)
         more: list[Call] = [*([feed] if feed_max else []), *([lengths] if lengths_of else [])]
-        reads = list(dict.fromkeys(calls + more))
+        reads: list[Call] = list(dict.fromkeys(calls + more))
         lists = [call for call in reads if call[0] == "kv.in_wait_list"]
         if is_merged := len(lists) >= _LISTS_MIN and "kv.in_lists" in self._dialect.statements:
             _, *columns = zip(*lists, strict=True)
-            reads = [("kv.in_lists", *map(self._dialect.array, columns)),
-                     *(call for call in reads if call[0] != "kv.in_wait_list")]
+            merged: Call = ("kv.in_lists", *map(self._dialect.array, columns))
+            reads = [merged, *(call for call in reads if call[0] != "kv.in_wait_list")]
         with self._read_tx(*reads) if reads else self._row_tx() as tx:
             if epoch is not None:
                 tx.fenced(epoch)

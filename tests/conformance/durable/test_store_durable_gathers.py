@@ -42,6 +42,9 @@ async def parent(values: list, how: str = "gather", options: dict | None = None)
     if how == "race":
         done, _ = await asyncio.wait(map(asyncio.create_task, calls), return_when=asyncio.FIRST_COMPLETED)
         return done.pop().result()
+    if how == "first two":
+        ends = iter(asyncio.as_completed(list(map(asyncio.create_task, calls))))
+        return [await next(ends), await next(ends)]
     found = await asyncio.gather(*(map(followed, calls) if how == "followed" else calls),
                                  return_exceptions=how == "errors")
     return [type(one).__name__ if isinstance(one, Exception | bytes) else one for one in found]
@@ -128,14 +131,14 @@ def test_a_completion_that_the_jobs_code_awaits_wakes_it(days, how):
     assert (days.result(job_id) == 1) if how == "race" else (RAN[-1] == "after 1")
 
 
-def test_the_winner_among_completed_children_is_the_first_and_is_stored(days):
-    job_id, outcomes = start(days, list(range(5)), "race")
+def test_the_winners_among_completed_children_are_the_first_and_are_stored(days):
+    job_id, outcomes = start(days, list(range(5)), "first two")
     for outcome in outcomes[::-1]:
         days.rig.clock.advance(1)
         days.finish(outcome)
         days.lead()
     days.work()
-    assert days.result(job_id) == days.queue.result(job_id, step="child 4", timeout=0) == 4
+    assert (days.result(job_id), days.queue.result(job_id, step="child 3", timeout=0)) == ([4, 3], 3)
 
 
 def test_a_completion_shows_at_once_and_reaches_the_history_within_a_minute(days):
