@@ -43,8 +43,11 @@ async def parent(values: list, how: str = "gather", options: dict | None = None)
         done, _ = await asyncio.wait(map(asyncio.create_task, calls), return_when=asyncio.FIRST_COMPLETED)
         return done.pop().result()
     if how == "first two":
-        ends = iter(asyncio.as_completed(list(map(asyncio.create_task, calls))))
-        return [await next(ends), await next(ends)]
+        ends = iter(asyncio.as_completed(tasks := list(map(asyncio.create_task, calls))))
+        winners = [await next(ends), await next(ends)]
+        for task in tasks:
+            task.cancel()
+        return winners
     found = await asyncio.gather(*(map(followed, calls) if how == "followed" else calls),
                                  return_exceptions=how == "errors")
     return [type(one).__name__ if isinstance(one, Exception | bytes) else one for one in found]
