@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.relay.commits import GroupCommit
 from callboard.backends.relay.lanes import Lane, StoreCall
 from callboard.backends.relay.wire import DECLINED, READS, REQUEST_MAX_BYTES, WRITES, Connection, encode_error, frame
+from callboard.backends.store.lock_waits import waits_briefly
 from callboard.backends.system import readable
 from callboard.backends.threads import started
 from callboard.core.errors import CodecError, QueueError, in_words
@@ -108,7 +109,8 @@ class RelayServer:
 
     def _handle(self, request: Any, sock: socket.socket, topics: _Topics) -> None:
         match request:
-            case (str(name), args, kwargs) if name in READS or name in WRITES:
+            case (str(name), args, kwargs, *flags) if name in READS or name in WRITES:
+                waits_briefly.set(flags == [True])  # a write runs in this connection's thread
                 try:
                     outcome = self._call(name, args, kwargs, sock)
                     reply = frame(encode_error(outcome), None) if isinstance(outcome, Exception) else frame((), outcome)

@@ -29,6 +29,7 @@ from callboard.backends.relay.wire import (
     frame,
     framed,
 )
+from callboard.backends.store.lock_waits import waits_briefly
 from callboard.backends.store.pool import Pool
 from callboard.backends.store.refusals import StoreClosed
 from callboard.backends.system import LINUX, peer_uid, user_id
@@ -217,7 +218,7 @@ class RelayStore(Composed):
         reply = None
         if _within.get() is not self:
             with suppress(Unserialisable):  # the store itself takes such a value, or says what is wrong with it
-                reply = _exchange(self._sockets, frame(name, args, kwargs), name)
+                reply = _exchange(self._sockets, frame(name, args, kwargs, waits_briefly.get()), name)
         if reply is None:
             return self._direct.call(name, *args, **kwargs)
         error, result = decode(reply)

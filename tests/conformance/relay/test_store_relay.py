@@ -343,3 +343,16 @@ def test_a_locked_row_holds_up_no_other_write_of_its_commit(relay, rig):
         eventually(lambda: lock() and all(one.done() for one in neighbours), WAIT_S, "the neighbours are answered")
     assert relay.sizes[:2] == [1, 3]
     assert [one.result().done for one in (*neighbours, locked)] == [(True,)] * 3
+
+
+@in_memory
+def test_a_push_that_jobs_share_waits_briefly_in_the_node_too(relay, rig, monkeypatch):
+    push, seen = rig.store.push, []
+    monkeypatch.setattr(rig.store, "push", lambda jobs: seen.append(commits.waits_briefly.get()) or push(jobs))
+    for is_shared in (True, False):
+        mark = commits.waits_briefly.set(is_shared)
+        try:
+            relay.store.push([job("a")])
+        finally:
+            commits.waits_briefly.reset(mark)
+    assert seen == [True, False]
