@@ -11,21 +11,24 @@ import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 from functools import partial
 from itertools import count
+from unittest.mock import Mock
 from urllib.parse import urlsplit
 
 import pytest
 from apikit import api_key, bearer, make_api  # noqa: F401 - fixtures
 from asgikit import Http
 from kit import eventually
+from postgresqlkit import edit
 from servers.proxy import BACK, Proxy, through
 from sqlalchemy import NullPool, create_engine
 
 import callboard
 from callboard import testing
 from callboard.backends import handoff
+from callboard.backends.store.lock_waits import waits_briefly
 from callboard.core.body import read_body
 from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, StoreUnavailable
@@ -112,6 +115,43 @@ def test_threads_and_event_loops_share_one_write_in_order(program):
     assert program.writes == [4]
     assert [program.queue.job(one).arguments["text"] for one in ids] == program.texts() == list("abcd")
     assert program.texts(tag="x", state="delayed") == ["d"]
+
+
+@pytest.mark.parametrize("rig", ["postgresql"], indirect=True)
+@pytest.mark.parametrize("case", ["plain", "known id", "purged id", "aging", "full"])
+def test_one_statement_stores_a_group_as_the_general_push_does(rig, case):
+    jobs = [callboard.Queue(rig.store, "", "q").prepare(note.bind(), {"id": f"job-{9 - n}", **options})
+            for n, options in enumerate([{}, {"priority": 5}, {"delay": 9}, {"serial": "k"}, {"serial": "k"},
+                                         {"tenant": "t"}, {"limit": "l", "delay": 3}, {"queue": "r"}])]
+
+    def push(twin, *, is_shared):
+        twin.push("job-9" if "id" in case else "other")
+        twin.push("another", queue="r")
+        if case == "purged id":
+            twin.store.purge("q")
+        if limits := {"aging": QueueLimits(aging_s=7), "full": QueueLimits(max_depth=2)}.get(case):
+            twin.another().set_queue("q", limits=limits)
+        twin.store._bound.is_far, twin.store._push = lambda _: True, Mock(wraps=twin.store._push)
+        waits_briefly.set(is_shared)
+        with pytest.raises(QueueFull) if case == "full" else ExitStack():
+            assert twin.store.push(jobs).new == len(jobs) - (case == "known id")
+        assert twin.store._push.called != (is_shared and case == "plain")
+        return ([one._replace(ref=0) for one in twin.store.jobs(None, None, 99)], twin.store.counts(),
+                edit(twin.place.address, "SELECT id, state, data FROM callboard_news ORDER BY n"))
+
+    assert Context().run(push, rig, is_shared=True) == Context().run(push, rig.fresh(), is_shared=False)
+
+
+@pytest.mark.parametrize(("topic", "options"), [("leader", {}), ("flows", {"serial": "k"}), ("due", {"delay": 0.1})])
+def test_a_shared_write_notifies_the_leader(rig, program, topic, options):
+    program.queue.store.set_queue("held", paused=True)
+    program.queue.push(note.bind(), delay=3_600)
+    rig.poll()
+    notified = [threading.Event(), threading.Event()]
+    for store, event in zip((rig.store, rig.another()), notified, strict=True):
+        store.listen(topic, event.set)
+    program.together(*[program.push(**options)] * 2)
+    assert all(event.wait(WAIT_S) for event in notified)
 
 
 @in_memory

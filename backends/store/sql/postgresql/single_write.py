@@ -157,6 +157,13 @@ def call_for(job: NewJob, store_id: str, aging_s: float, most: int | None, now_m
         None if channel is None else f":{topic_of(job)}")
 
 
+def group_row(job: NewJob, aging_s: float) -> tuple[object, ...]:
+    """Return the row of `producer.push_group` for a job for which `is_plain` is true."""
+    row = cast("SingleRow", single_row(shared_of(job), aging_s))
+    return (job.id, job.queue, job.name, job.priority, job.body, job.gate, row.options, row.list_name, row.position,
+            row.due_ms, int(row.state is JobState.READY))
+
+
 def status_write(changes: Sequence[Change]) -> tuple[str, bytes, int | None] | None:
     """Return the boot id, status and membership TTL in ms, if the changes are just what follows a heartbeat."""
     if len(changes) != 1 or changes[0] != Change(changes[0].writes):

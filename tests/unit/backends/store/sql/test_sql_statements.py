@@ -29,7 +29,7 @@ READ = {"dispatch.assigned", "dispatch.last_assignment"}
 TURNS = {"node.turns"}
 SINGLE = {"producer.push_single", "producer.push_single_ready", "producer.push_single_waiting", "producer.wake_single",
           "producer.leader_waits", "producer.notify", "kv.write_steps", "kv.by_keys", "node.plain_beat",
-          "node.put_status", "kv.in_lists"}
+          "node.put_status", "producer.push_group", "kv.in_lists"}
 SETTINGS = {"store.own_session", "store.caller_session", "store.set_session", "store.transaction_id"}
 ROUNDS = {"feed.joiners", "notifications.send_to_successor", "notifications.send_for_ended"}
 LACKS = {
