@@ -13,7 +13,7 @@ import callboard
 from callboard.core.durable.published import newest_values
 from callboard.core.kv.kinds import DATA
 from callboard.queue import Queue
-from callboard.reads import async_results, results
+from callboard.reads import results
 from callboard.reads.queries import Query
 
 WAIT_S = 60
@@ -76,8 +76,7 @@ def test_a_waiting_query_is_notified(engine, rig, monkeypatch, is_async):
         has_read.set()
         return found
 
-    for module in (results, async_results):
-        monkeypatch.setattr(module, "POLL_S", 3_600)
+    monkeypatch.setattr(results, "POLL_S", 3_600)
     monkeypatch.setattr(Query, "is_there", is_there)
     has_read, other = threading.Event(), Queue(rig.another(), "")
     asked = engine.queue.push(cart.bind()), "offer 5", WAIT_S

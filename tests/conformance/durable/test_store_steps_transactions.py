@@ -178,3 +178,17 @@ def test_transaction_step_runs_in_tests_and_direct_calls_but_not_on_redis(shop, 
     assert shop.sql("SELECT count(*) FROM bookings") == 2
     with pytest.raises(callboard.InvalidArgument, match="without parentheses"):
         callboard.step(transaction=shop.engine.begin())
+
+
+def test_rerun_keeps_the_commits_of_earlier_steps_and_repeats_later_ones(shop):
+    @callboard.job(name=f"transactions.{next(_numbers)}")
+    def trip():
+        book = callboard.step(shop.book, transaction=shop.engine.begin)
+        calls = [current_job().step(name, book) for name in ("flight", "hotel")]
+        return calls, current_job().receive("end")
+
+    shop.id = shop.queue.push(trip.bind())
+    shop.work()
+    shop.queue.rerun(shop.id, "hotel")
+    shop.queue.send(shop.id, "end", 0)
+    assert shop.end() == ([[1, 3], 0], 3)

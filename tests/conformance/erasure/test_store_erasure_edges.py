@@ -9,7 +9,7 @@ from durable_rig import DAY_S, Days
 import callboard
 from callboard import current_job
 from callboard.actors.admin.commands import obey
-from callboard.core.durable.state_owners import SUFFIX, Owners, put_owners
+from callboard.core.durable.state_owners import SUFFIX, Owners, folded_labels_of, put_owners
 from callboard.core.erasure import search
 from callboard.core.erasure.customer import Customer, KeyUsers
 from callboard.core.erasure.run import Erasure
@@ -18,6 +18,8 @@ from callboard.core.kv.values import Change, Drop, Put
 from callboard.core.limits.waiter_counts import WAITER_COUNTS
 from callboard.core.messages import SetKeyLimit
 from callboard.core.records import JobState
+from callboard.core.storage import tags
+from callboard.core.workflows.stored_plans import RESULT, put_result
 
 pytestmark = pytest.mark.slow("sqlite", "mariadb", "postgresql", "redis", "sealed")
 ACME, TAG = Customer(tenant="acme"), Customer(tag="customer:acme")
@@ -69,10 +71,11 @@ def test_key_is_not_owned_for_resembling_an_own_key():
 def test_state_that_version_1_1_recorded_for_another_tag_stays(engine, rig):
     engine.queue.push(save.bind(), serial="cart")
     remove_jobs(engine)
-    labels = Customer(tag="customer:bolt").folded_labels
+    labels = folded_labels_of(None, ["customer:bolt"])
     rig.store.apply_changes([Change([put_owners("cart", Owners(is_complete=True, common=labels, seen=labels))])])
     erase(engine, TAG)
     assert engine.queue.state("cart") == {"saves": 1}
+    assert erase(engine, Customer(tag="customer:bolt")).states == ("cart",)
 
 
 def test_state_that_the_customer_saved_second_stays_and_is_listed(engine):
@@ -158,8 +161,7 @@ def test_limit_of_a_job_without_arguments_goes_with_it(engine, rig, monkeypatch)
 def test_index_keeps_others_who_were_pushed_in_the_same_write(engine, rig):
     ids = engine.queue.push_many([tagged.bind(name) for name in ("acme", "ACME", "bolt")])
     erase(engine, TAG)
-    assert {job.id for job in engine.queue.jobs(tag="mail")} == set(ids[1:])
-    assert [job.id for job in engine.queue.jobs(tag="customer:ACME")] == [ids[1]]
+    assert [tags.all_ids(rig.store, tag)[0] for tag in ("mail", "customer:ACME")] == [set(ids[1:]), {ids[1]}]
     assert ids[0] not in repr(entries(rig.store))
     erase(engine, Customer(tag="mail"))
     assert not {"tag", "tagged"} & entries(rig.store).keys()
@@ -183,8 +185,10 @@ def test_unfinished_group_goes_with_its_results_waits_and_events(engine, rig):
     engine.work()
     for job in engine.queue.jobs(name="customer.ask"):
         engine.queue.send(job.id, "unread", 1)
+    rig.store.apply_changes([Change([put_result(f"{name}~pruned", b"\x01") for name in ("acme", "bolt")])])
     erase(engine)
     assert "acme" not in repr(entries(rig.store))
+    assert "bolt~pruned" in {one.id for one in entries(rig.store)[RESULT]}
     engine.queue.send(ids[1], "answer of bolt", 1)
     engine.work()
     assert rig.state(ids[1]) is JobState.COMPLETED
@@ -209,3 +213,20 @@ def test_entry_of_a_large_result_in_the_store_goes(engine, rig):
     engine.work()
     erase(engine)
     assert (ids[0] in repr(entries(rig.store)), engine.result(ids[1])) == (False, "x" * 100_000)
+
+
+def test_pruned_job_stays_in_the_index_if_it_may_have_another_spelling(engine, rig):
+    pruned = engine.queue.push(tagged.bind("ACME"))
+    remove_jobs(engine)
+    engine.queue.push(tagged.bind("ACME"))
+    assert erase(engine, TAG).shared_jobs == (pruned,)
+    assert pruned in tags.all_ids(rig.store, "mail")[0]
+
+
+def test_workflow_without_arguments_goes_with_its_jobs(engine, monkeypatch):
+    engine.queue.push(callboard.chain(echo.bind(""), echo.bind("")), tags=[TAG.tag])
+    engine.work()
+    every = search._all_jobs
+    monkeypatch.setattr(search, "_all_jobs", lambda store: (job._replace(body=b"") for job in every(store)))
+    erase(engine, TAG)
+    assert not engine.queue.jobs()

@@ -156,6 +156,14 @@ def test_running_reader_continues_as_new_after_its_messages_are_deleted(engine, 
     assert len(engine.queue.jobs()) == 2
 
 
+def test_inbox_that_a_post_opens_while_it_is_closed_stays(engine, rig):
+    close = inbox.Inbox(inbox.inbox_id_of_key("rows:acme")).close()
+    readers = {engine.queue.post(read.bind("acme"), number) for number in (1, 2)}
+    rig.store.apply_changes([close])
+    engine.work()
+    assert list(map(engine.result, readers)) == [["acme", [1, 2]]]
+
+
 def test_failed_job_keeps_its_messages_for_a_retry(engine, rig):
     @callboard.job(name="stays.flaky", max_attempts=1)
     def flaky():
