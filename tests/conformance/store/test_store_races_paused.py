@@ -94,7 +94,7 @@ def test_a_mark_is_kept_or_refused(rig: Rig, monkeypatch: pytest.MonkeyPatch):
         taker.join(HELD_S)  # it waits for the row, or it is through
 
     paused = pause(monkeypatch, "finding.hands", meanwhile)
-    refused = rig.store.mark_started(session, [early])
+    refused = rig.store.mark_started(session, [early], lambda: None)  # without it, PostgreSQL needs one statement
     taker.join(WAIT_S)
     assert (paused, rig.state("a")) == (["finding.hands"], JobState.RUNNING)
     assert (refused == (early,)) == (rig.record("a").started_ms is None)

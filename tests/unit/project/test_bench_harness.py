@@ -137,6 +137,12 @@ def test_summary_compares_with_the_best_python_queue_and_computes_the_losses():
     assert "single pushes/s" not in readme
 
 
+@pytest.fixture(autouse=True)
+def scripts_on_the_path(monkeypatch):
+    """A whole run imports this file before it forks its workers, and xdist then resets their path."""
+    monkeypatch.setattr(sys, "path", [*sys.path, str(PEERS.parent)])
+
+
 @pytest.fixture
 def bench(monkeypatch):
     """run.py with trials that measure nothing. Those of the contenders in `broken` fail after their values."""

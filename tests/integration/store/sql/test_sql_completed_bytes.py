@@ -5,13 +5,14 @@ from __future__ import annotations
 import random
 from contextlib import closing
 
+import batchkit
 import pytest
 from servers import shared
 from storesteps import claim, finish_all, node_of, plan
 
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql import prune
-from callboard.core.records import NewJob
+from callboard.core.records import NewJob, NewJobs
 from callboard.stores import migrate_store, open_store
 
 SIZE = 20_000
@@ -69,6 +70,18 @@ def test_many_that_ended_together_lose_them_in_slices(url):
         jobs.run(*names)
         assert [store.prune(jobs.epoch, 20) for _ in range(4)] == [20, 20, 10, 0]
         assert len(jobs.carrying(*names)) == 10
+
+
+def test_later_ranges_of_a_batch_keep_their_arguments(url):
+    batch = batchkit.pack(1, 8, bodies=[b"x" * 2_000] * 8)
+    with closing(open_store(url, SystemClock(), spare_max_bytes=3 * 2_000)) as store:
+        jobs = Jobs(store)
+        store.push(NewJobs([batch]))
+        for _ in range(4):
+            store.assign(jobs.epoch, plan(jobs.session, 2))
+            store.finish(jobs.session, batchkit.runs(store.take(jobs.session, ("q",))))
+        assert store.prune(jobs.epoch, 100) == 6
+        assert jobs.carrying(*batchkit.names(batch)) == batchkit.names(batch)[6:]
 
 
 def test_the_next_leader_passes_by_those_that_have_none(url):
