@@ -12,7 +12,7 @@ import msgpack.fallback
 import msgspec
 
 _REFUSED_MAX_BYTES: Final = 256 << 10
-"""How much input the C decoder may fail on. Each byte of it can leak about 70."""
+"""The amount of input that the C decoder may fail on. Each byte of it can leak about 70."""
 _skip: Final = msgspec.msgpack.Decoder(msgspec.Raw).decode
 
 

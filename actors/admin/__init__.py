@@ -1,1 +1,1 @@
-"""What every node does for operators: commands, their audit log, broadcasts, status and statistics."""
+"""A node's services for operators: commands, their audit log, broadcasts, status and statistics."""

@@ -1,4 +1,4 @@
-"""What follows a heartbeat in a server's store: the node's status, its membership, and replies to clients."""
+"""The writes after a heartbeat in a server's store: the node's status, its membership, and replies to clients."""
 
 from __future__ import annotations
 

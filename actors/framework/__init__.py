@@ -1,1 +1,1 @@
-"""What all actors are built on: their base class, mailboxes, directory and I/O threads."""
+"""The actors' base class, mailboxes, directory and I/O threads."""

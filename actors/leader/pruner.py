@@ -146,7 +146,7 @@ class LargeResults:
 
 
 class _Pass(NamedTuple):
-    """What the pruner has read for one pass over its tasks."""
+    """The pruner's reads for one pass over its tasks."""
 
     epoch: Epoch
     time_ms: int

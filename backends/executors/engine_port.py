@@ -98,7 +98,7 @@ class Execution:
 
     @property
     def leftovers(self) -> Leftovers:
-        """What the run has started. All threads get the same object."""
+        """The work that the run has started. All threads get the same object."""
         found: Leftovers = self.known_leftovers or vars(self).setdefault("known_leftovers", Leftovers(self.executor))
         return found
 
@@ -137,7 +137,7 @@ class Execution:
 
 
 class RunParts:
-    """What belongs to one run. It is its context's `report`, because that tuple's fields are public.
+    """The state of one run. It is the context's `report`, because that tuple's fields are public.
 
     Attributes:
         steps, timeouts: The engine's, created at their first use by an atomic `setdefault`.

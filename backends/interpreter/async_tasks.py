@@ -49,7 +49,7 @@ class Reach:
 
 
 class _ReadyIndex(threading.local):
-    """Where each run's callbacks end in a loop's ready queue. Without it, hundreds of jobs would each scan all of it.
+    """The end of each run's callbacks in a loop's ready queue. Without it, hundreds of jobs would each scan it all.
 
     The queue only loses its head and grows at its tail, so positions from the last indexed callback stay valid.
     """

@@ -37,7 +37,7 @@ _CLOEXEC: Final = 1
 _M_ARENA_MAX: Final = -8
 _UCRED_BYTES: Final = 12
 _UNWIND_BYTES: Final = 8 << 20
-"""What a process over its memory limit may still allocate, so that it can report a refused allocation."""
+"""The memory that a process over its limit may still allocate, so that it can report a refused allocation."""
 _STATE, _THREADS, _STARTED = 0, 17, 19
 """Field indexes in /proc/PID/stat, counted after the command name."""
 _NAMESPACES: Final = ("pid", "time")

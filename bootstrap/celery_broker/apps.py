@@ -1,4 +1,4 @@
-"""What a Celery app's settings mean for callboard, and which of them it refuses."""
+"""The translation of a Celery app's settings, and the refusal of unsupported ones."""
 
 from __future__ import annotations
 

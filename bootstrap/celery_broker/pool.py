@@ -52,7 +52,7 @@ class TaskStopped(BaseException):
 
 
 class Process:
-    """What the tasks of one worker process share."""
+    """The state that the tasks of one worker process share."""
 
     def __init__(self, worker: Any) -> None:
         """Open the store. `worker` is Celery's, which is never started."""

@@ -11,4 +11,4 @@ from kombu.transport import TRANSPORT_ALIASES
 TRANSPORT_ALIASES.setdefault("callboard", "callboard.celery_broker.transport:Transport")
 
 NO_SERIALIZER: Final = (None, None, "application/x-callboard-none")
-"""What the entry point must give. Without an encoder and a decoder, nothing can use it."""
+"""The entry point's value. Without an encoder and a decoder, nothing can use it."""

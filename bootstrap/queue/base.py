@@ -1,4 +1,4 @@
-"""What the parts of `Queue` share."""
+"""The state that the parts of `Queue` share."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What nodes publish about their Celery app: each task's job options, each queue's bindings, and their own facts."""
+"""The catalog that nodes publish of their Celery app: tasks' job options, queues' bindings, and nodes' facts."""
 
 from __future__ import annotations
 

@@ -90,7 +90,7 @@ class SagaFacts(NamedTuple):
         returned: Its function has returned, and no other end was seen since.
         undo_begun: Something was undone, so a retry changes nothing.
         has_parent: A parent's end may still undo it.
-        is_called_off: It is refused, and its workflow has cancelled it or started it anew.
+        is_called_off: It is refused, and its workflow has cancelled it or restarted it.
     """
 
     state: JobState

@@ -263,7 +263,7 @@ class SetRetention(Message, frozen=True):
 
 
 class CommandSpec(NamedTuple):
-    """How a command is run, recorded and shown.
+    """The rules for running, recording and showing a command.
 
     Attributes:
         text: Its line in the audit log. `{}` is its subject; `monitoring/changes.py` fills in the rest.

@@ -1,1 +1,1 @@
-"""How worker processes are started and ended: by a fork server, or by spawning them."""
+"""The start and end of worker processes, which a fork server forks or the node spawns."""

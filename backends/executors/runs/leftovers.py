@@ -1,4 +1,4 @@
-"""What a stop leaves in a worker process, which decides whether that is retired.
+"""The work that a stop leaves in a worker process, which decides whether that is retired.
 
 `docs/internals/decisions/children.md` has the reasons.
 """
