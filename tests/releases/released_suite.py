@@ -102,6 +102,8 @@ def check_out(commit: str, folder: Path) -> None:
     (folder / "Makefile").unlink()  # it would rebuild what the links below lead to
     for name in SOURCES:
         shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__"))
+    config = folder / "pyproject.toml"  # its helpers import modules that have moved, before pytest's options apply
+    config.write_text(config.read_text().replace('"error:callboard.* has moved', '"ignore:callboard.* has moved'))
     for name in ("setup.cfg", "setup.py"):
         shutil.copy(ROOT / name, folder)
     git = ["git", "-c", "user.name=tests", "-c", "user.email=tests@localhost", "-c", "commit.gpgsign=false"]
