@@ -23,6 +23,7 @@ from callboard.backends.interpreter.async_tasks import (
     Task,
     is_settled,
     job_tasks,
+    mute_shield,
     reach,
     settle,
     siblings_of,
@@ -124,6 +125,7 @@ class Scheduler:
             yield
         except asyncio.CancelledError:
             if self._unwound:
+                mute_shield(task)
                 self._state.check_going()
             raise
         finally:

@@ -247,3 +247,9 @@ def unwind(tasks: Iterable[Task], error: Callable[[], BaseException]) -> None:
             waiter.set_exception(error())
         else:
             task.cancel()
+
+
+def mute_shield(task: Task) -> None:
+    """Keep `asyncio.shield` of Python 3.14 from logging the error with which an unwound task ends."""
+    if (log := getattr(asyncio.tasks, "_log_on_exception", None)) is not None:
+        task.remove_done_callback(log)
