@@ -17,6 +17,12 @@ from callboard.core.definitions.hooks import hooks
 DAY_S = 86_400
 
 
+@pytest.fixture(scope="module", autouse=True)
+def no_older_tasks():
+    """Collect the tasks that other files have left, which asyncio would log within a test of this one."""
+    gc.collect()
+
+
 @pytest.fixture
 def lab(caplog):
     with open_lab() as opened:
