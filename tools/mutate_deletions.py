@@ -134,10 +134,11 @@ class Runner:
         gc.freeze()
         for path in self._paths:
             own, mutants = [one for one in functions if one.__code__.co_filename.endswith(path)], list(mutants_of(path))
+            survivors = [one for one in mutants if self._survives(path, one, own)]
             source = Path(path).read_text()
+            # Last, since what a fork leaves in a store could fail the later ones, which would count as caught.
             if not self._survives(path, Mutant(range(source.count("\n")), TARGETS[path], "", source), own):
                 pytest.exit(f"the tests of {path} fail in a fork without a mutation", 1)
-            survivors = [one for one in mutants if self._survives(path, one, own)]
             print(f"{path}: {len(survivors)} of {len(mutants)} survive", flush=True)  # noqa: T201 - the report
             for one in survivors:
                 print(f"  {one.lines[0]} {one.function}: {one.change[:140]}", flush=True)  # noqa: T201 - likewise
