@@ -125,7 +125,7 @@ def test_each_command_is_obeyed_and_leaves_an_event(place):
     began = datetime.now(UTC)
     for order, (words, about) in COMMANDS.items():
         if order == "RetryAllFailed":
-            eventually(lambda: place.client.failed.list(), 20, "the job that was retried has failed again")
+            eventually(place.client.failed.list, 20, "the job that was retried has failed again")
         place.ok(*words.split())
         (event,) = given(place.client, command=order)
         assert about.items() <= event.items()
