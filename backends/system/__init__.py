@@ -1,7 +1,7 @@
 """Platform differences between Linux, macOS and Windows. Only this package checks the platform.
 
-`linux`, `macos` and `windows` each have the names that are listed here; type checkers see to that, as they are run for
-all three. `posix` has what the first two share.
+Each platform has the names that are listed here; type checkers see to that, as they are run for all three. `posix` has
+what Linux and macOS share, and `common` what macOS and Windows share.
 """
 
 from __future__ import annotations
@@ -13,10 +13,14 @@ from typing import TYPE_CHECKING, Any, Final
 if sys.platform == "linux":
     from callboard.backends.system import linux as _own
     from callboard.backends.system import posix as _family
+
+    _features = _own
 elif sys.platform == "darwin":
+    from callboard.backends.system import common as _features
     from callboard.backends.system import macos as _own
     from callboard.backends.system import posix as _family
 elif sys.platform == "win32":
+    from callboard.backends.system import common as _features
     from callboard.backends.system import windows as _own
 
     _family = _own
@@ -60,19 +64,19 @@ OWN_SESSION: Final = _family.OWN_SESSION
 """The same, and also detached from the terminal where the platform allows."""
 WAIT_MAX_S: Final[float | None] = 0.25 if WINDOWS else None
 """The longest wait of the main thread on a lock, event or queue. Windows delivers no Ctrl-C during such a wait."""
-process_space: Final = _own.process_space
+process_space: Final = _features.process_space
 process_start: Final = _own.process_start
-process_usage: Final = _own.process_usage
-reset_peak_memory: Final = _own.reset_peak_memory
+process_usage: Final = _features.process_usage
+reset_peak_memory: Final = _features.reset_peak_memory
 used_bytes: Final = _own.used_bytes
-block_allocations: Final = _own.block_allocations
-limit_malloc_arenas: Final = _own.limit_malloc_arenas
-trim_heap: Final = _own.trim_heap
+block_allocations: Final = _features.block_allocations
+limit_malloc_arenas: Final = _features.limit_malloc_arenas
+trim_heap: Final = _features.trim_heap
 signal_self: Final = _family.signal_self
 outlast_console: Final = _family.outlast_console
 fence: Final[Callable[[], object] | None] = _own.FENCE
 """A store-load memory fence for this thread; None if `global_barrier` covers all threads."""
-global_barrier: Final = _own.global_barrier
+global_barrier: Final = _features.global_barrier
 
 # Users and files ------------------------------------------------------------------------------------------------------
 
@@ -80,7 +84,7 @@ user_id: Final = _family.user_id
 user_name: Final = _family.user_name
 peer_uid: Final = _own.peer_uid
 locked_folder: Final = _family.locked_folder
-true_path: Final = _own.true_path
+true_path: Final = _features.true_path
 FULL_SYNC: Final[bool] = _own.FULL_SYNC
 """True if fsync leaves data in the disk's cache, so that SQLite must request a full sync."""
 
@@ -88,7 +92,7 @@ FULL_SYNC: Final[bool] = _own.FULL_SYNC
 
 DONT_WAIT: Final[int] = _family.DONT_WAIT
 """Flag of `recv`; 0: there is none, so ask `readable` before."""
-WakeSignal: Final = _own.WakeSignal
+WakeSignal: Final = _features.WakeSignal
 new_memory: Final = _own.new_memory
 map_memory: Final = _family.map_memory
 raise_file_limit: Final = _family.raise_file_limit

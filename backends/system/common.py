@@ -1,4 +1,4 @@
-"""Portable implementations that several platforms share."""
+"""Portable helpers, and the fallbacks of macOS and Windows for features of Linux."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 READ_BYTES: Final = 64 << 10
 
@@ -30,7 +30,7 @@ def socket_pair() -> tuple[socket.socket, socket.socket]:
     return ends
 
 
-class PairSignal:
+class WakeSignal:
     """A wake-up signal over a socket pair. Its methods never block, and may raise OSError."""
 
     def __init__(self) -> None:
@@ -98,3 +98,42 @@ def _folded(name: str) -> str:
     import unicodedata  # noqa: PLC0415 - only for a name that is spelt otherwise
 
     return unicodedata.normalize("NFD", name).casefold()
+
+
+def process_space() -> list[str] | None:
+    """Return no namespaces: pids are scoped only by the machine and its boot."""
+    return []
+
+
+def process_usage(pid: int) -> tuple[int | None, int | None]:
+    """Return no CPU time and no peak memory: only Linux can count a peak for each run."""
+    del pid
+    return None, None
+
+
+def reset_peak_memory() -> None:
+    """Do nothing: see `process_usage`."""
+
+
+def block_allocations(pid: int) -> Callable[[], None] | None:
+    """Return None: macOS can't make a process's allocations fail, and on Windows its job object does that."""
+    del pid
+    return None
+
+
+def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
+    """Return None: only Linux has a cross-process memory barrier."""
+    return None
+
+
+def limit_malloc_arenas() -> None:
+    """Do nothing: only glibc has such arenas."""
+
+
+def trim_heap() -> None:
+    """Do nothing: only glibc has to be asked."""
+
+
+def true_path(path: str) -> str:
+    """Return a file's canonical path and spelling."""
+    return stored_spelling(os.path.realpath(path))

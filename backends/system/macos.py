@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final
 
 assert sys.platform == "darwin"  # noqa: S101 - for type checkers
 
-from callboard.backends.system.common import PairSignal, stored_spelling  # noqa: E402 - as above
 from callboard.backends.system.posix import has_process, input_of, unnamed_file  # noqa: E402 - as above
 from callboard.core.cluster.process_identity import GONE  # noqa: E402 - as above
 
@@ -23,7 +22,6 @@ if TYPE_CHECKING:
 SOFT_SIGNAL: Final = signal.SIGUSR2
 """There are no real-time signals."""
 FULL_SYNC: Final = True
-WakeSignal: Final = PairSignal
 
 _SYSTEM: Final = ctypes.CDLL(None)
 FENCE: Final = _SYSTEM.OSMemoryBarrier
@@ -55,11 +53,6 @@ def boot_id() -> str:
     return "" if failed else found.value.decode("ascii", "replace")
 
 
-def process_space() -> list[str] | None:
-    """Return no namespaces: pids are scoped only by the machine and its boot."""
-    return []
-
-
 def process_start(pid: int) -> int | None:
     """Return a process's start time, GONE if it has exited (even as a zombie), or None if unknown."""
     usage = _usage(pid)
@@ -68,36 +61,15 @@ def process_start(pid: int) -> int | None:
     return GONE if usage.ended else int(usage.started)
 
 
-def process_usage(pid: int) -> tuple[int | None, int | None]:
-    """Return no CPU time and no peak memory: only Linux can count a peak for each run."""
-    del pid
-    return None, None
-
-
-def reset_peak_memory() -> None:
-    """Do nothing: see `process_usage`."""
-
-
 def used_bytes(pid: int) -> int:
     """Return a process's memory, including compressed pages, or 0 if it has just died."""
     usage = _usage(pid)
     return 0 if usage is None else int(usage.footprint)
 
 
-def block_allocations(pid: int) -> Callable[[], None] | None:
-    """Return None: macOS can't make a process's allocations fail."""
-    del pid
-    return None
-
-
 def input_until_end() -> Iterator[bytes]:
     """Return an iterator over standard input that ends when the parent closes it or exits."""
     return input_of(os.getppid())
-
-
-def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
-    """Return None: macOS has no cross-process memory barrier."""
-    return None
 
 
 def peer_uid(connection: socket.socket) -> int:
@@ -106,21 +78,8 @@ def peer_uid(connection: socket.socket) -> int:
     return int.from_bytes(found[4:8], sys.byteorder)
 
 
-def true_path(path: str) -> str:
-    """Return a file's canonical path and spelling."""
-    return stored_spelling(os.path.realpath(path))
-
-
 def new_memory(size: int) -> int:
     """Allocate memory to share with a child, and return the descriptor of its unlinked file."""
     fd = unnamed_file("callboard-child")
     os.ftruncate(fd, size)
     return fd
-
-
-def limit_malloc_arenas() -> None:
-    """Do nothing: only glibc has such arenas."""
-
-
-def trim_heap() -> None:
-    """Do nothing: only glibc has to be asked."""

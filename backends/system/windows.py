@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 assert sys.platform == "win32"  # noqa: S101 - for type checkers
 
-from callboard.backends.system.common import PairSignal, chunks, stored_spelling, take_input  # noqa: E402 - as above
+from callboard.backends.system.common import chunks, take_input  # noqa: E402 - as above
 from callboard.core.cluster.process_identity import GONE  # noqa: E402 - as above
 
 if TYPE_CHECKING:
@@ -36,7 +36,6 @@ OWN_GROUP: Final[dict[str, Any]] = {"creationflags": subprocess.CREATE_NEW_PROCE
 OWN_SESSION: Final = OWN_GROUP
 DONT_WAIT: Final = 0
 FULL_SYNC: Final = False
-WakeSignal: Final = PairSignal
 
 KERNEL: Final = ctypes.WinDLL("kernel32", use_last_error=True)
 KERNEL.OpenProcess.restype = KERNEL.CreateJobObjectW.restype = ctypes.c_void_p
@@ -105,11 +104,6 @@ def real_python() -> str:
     return str(getattr(sys, "_base_executable", sys.executable))
 
 
-def process_space() -> list[str] | None:
-    """Return no namespaces: pids are scoped only by the machine and its boot."""
-    return []
-
-
 def process_start(pid: int) -> int | None:
     """Return a process's start time, GONE if it has exited (even with handles open), or None if unknown."""
     with _opened(pid) as process:
@@ -121,16 +115,6 @@ def process_start(pid: int) -> int | None:
         return times[0].value if KERNEL.GetProcessTimes(process, *map(ctypes.byref, times)) else None
 
 
-def process_usage(pid: int) -> tuple[int | None, int | None]:
-    """Return no CPU time and no peak memory: only Linux can count a peak for each run."""
-    del pid
-    return None, None
-
-
-def reset_peak_memory() -> None:
-    """Do nothing: see `process_usage`."""
-
-
 def used_bytes(pid: int) -> int:
     """Return a process's resident memory, including shared pages, or 0 if it has just died."""
     counters = _Counters(size=ctypes.sizeof(_Counters))
@@ -138,12 +122,6 @@ def used_bytes(pid: int) -> int:
         if process:
             KERNEL.K32GetProcessMemoryInfo(process, ctypes.byref(counters), ctypes.sizeof(counters))
     return int(counters.resident)
-
-
-def block_allocations(pid: int) -> Callable[[], None] | None:
-    """Return None: the limit of the process's job object does that."""
-    del pid
-    return None
 
 
 def signal_self(number: int) -> None:
@@ -184,11 +162,6 @@ def input_until_end() -> Iterator[bytes]:
     return chunks(take_input())
 
 
-def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
-    """Return None: Windows has no cross-process memory barrier."""
-    return None
-
-
 # Users and files ------------------------------------------------------------------------------------------------------
 
 
@@ -218,11 +191,6 @@ def locked_folder(folder: Path) -> Generator[None]:
     """Do nothing: a socket's file appears atomically, and names its process."""
     del folder
     yield
-
-
-def true_path(path: str) -> str:
-    """Return a file's canonical path and spelling."""
-    return stored_spelling(os.path.realpath(path))
 
 
 # Descriptors ----------------------------------------------------------------------------------------------------------
@@ -272,11 +240,3 @@ def show_colours() -> None:
 def reader_left(error: OSError) -> bool:
     """Return True if a write failed because the pipe's reader has gone, which Windows may report as EINVAL."""
     return error.errno == errno.EPIPE or (error.errno == errno.EINVAL and not (error.filename or error.winerror))
-
-
-def limit_malloc_arenas() -> None:
-    """Do nothing: only glibc has such arenas."""
-
-
-def trim_heap() -> None:
-    """Do nothing: only glibc has to be asked."""
