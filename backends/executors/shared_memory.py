@@ -8,7 +8,7 @@ has a cell for the names of its running steps.
 |---|---|---|
 | 0 | node | the lease: instant of CLOCK_BOOTTIME in ns after which no job starts |
 | 1 | node | jobs with an index below this that have not started are taken back |
-| 2 | worker process | the memory's version, once it is mapped |
+| 2 | | unused |
 | 3 | worker process | 1: it has read that it is given up |
 | 4 | worker process | index of the job that blocks the event loop of all; 0: none was found |
 | 5 | node | 1: it will look at the state bytes by itself; 2: and at the cells |
@@ -158,7 +158,6 @@ class ProcessFiles(NamedTuple):
 
     Attributes:
         sock, memory, stdout, stderr: The node's ends.
-        child_sock: The worker process's end of the socket; None: it has that already.
         child_fds: All that a forked worker process gets: socket, memory, stdout, stderr.
     """
 
@@ -166,7 +165,6 @@ class ProcessFiles(NamedTuple):
     memory: SharedState
     stdout: int
     stderr: int
-    child_sock: socket.socket | None = None
     child_fds: tuple[int, ...] = ()
 
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.durable.run_state import current_step
 from callboard.backends.interpreter.call_sites import has_cleanup
+from callboard.backends.interpreter.frames import function_of
 from callboard.core.job import is_same_job, run_ids
 
 if TYPE_CHECKING:
@@ -126,11 +127,11 @@ def watch_cancel(task: Any, awaited: list[Task]) -> Callable[[], object]:
 
 def siblings_of(task: Task, known: Iterable[Collection[object]]) -> Collection[object]:
     """Return a task, and the job's others that run the same function and do not await it. Known siblings are reused."""
-    def function_of(one: Task) -> object:
+    def code_of(one: Task) -> object:
         return getattr(one.get_coro(), "cr_code", one)
 
     return next((siblings for siblings in known if task in siblings), None) or {task, *(
-        one for one in job_tasks() if function_of(one) is function_of(task) and task not in reach([one], {}).tasks)}
+        one for one in job_tasks() if code_of(one) is code_of(task) and task not in reach([one], {}).tasks)}
 
 
 def gatherer_of(task: Any, code: object) -> object:
@@ -170,10 +171,6 @@ def _frames(task: Task) -> list[FrameType]:
     return frames[::-1]
 
 
-def _place(frame: FrameType) -> tuple[str, str]:
-    return frame.f_globals.get("__name__", ""), frame.f_code.co_name
-
-
 def _parts(future: Any) -> Collection[Any] | None:
     """Return the futures behind that of `gather` or `shield`."""
     if hasattr(future, "_children"):
@@ -191,12 +188,12 @@ def _awaited_by(task: Task, found: Reach) -> Collection[Any]:
         return ()
     if isinstance(waiter, asyncio.Task) or _parts(waiter) is not None:
         return [waiter]
-    (module, function), variables = _place(frames[0]), frames[0].f_locals
+    (module, function), variables = function_of(frames[0]), frames[0].f_locals
     if module == "asyncio.tasks" and function in ("_wait", "wait_for", "_cancel_and_wait"):
         return list(variables.get("fs") or [variables["fut"]])
     if function in ("__aexit__", "_aexit") and (group := getattr(variables.get("self"), "_tasks", None)):
         return list(group)
-    caller = _place(frames[:2][-1])
+    caller = function_of(frames[:2][-1])
     if module in _SIGNALS and not (caller[0].startswith("anyio._backends") and caller[1] in _SOCKET_CALLS):
         found.signalled = True
         return ()
@@ -228,7 +225,7 @@ def reach(roots: Iterable[Task], durable: Mapping[Task, str]) -> Reach:
 def sleep_s(task: Task) -> float:
     """Return the length of the `asyncio.sleep` that a task is in, or 0."""
     frames = _frames(task)
-    return frames[0].f_locals["delay"] if frames and _place(frames[0]) == ("asyncio.tasks", "sleep") else 0.0
+    return frames[0].f_locals["delay"] if frames and function_of(frames[0]) == ("asyncio.tasks", "sleep") else 0.0
 
 
 def unwind(tasks: Iterable[Task], error: Callable[[], BaseException]) -> None:
@@ -240,7 +237,7 @@ def unwind(tasks: Iterable[Task], error: Callable[[], BaseException]) -> None:
         for future in (task, *_awaited_by(task, Reach())):  # else asyncio logs that nobody has seen the error
             future.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
         waiter: Any = getattr(task, "_fut_waiter", None)
-        places = [_place(frame) for frame in _frames(task)[:1]]
+        places = [function_of(frame) for frame in _frames(task)[:1]]
         takes_error = hasattr(waiter, "_children") or places in (
             [("asyncio.tasks", "_wait")], [("asyncio.tasks", "wait_for")])
         if takes_error and waiter is not None and not waiter.done():

@@ -14,6 +14,11 @@ def module_of(frame: FrameType) -> str:
     return str(frame.f_globals.get("__name__", ""))
 
 
+def function_of(frame: FrameType) -> tuple[str, str]:
+    """Return the names of the module and the function that a frame runs."""
+    return module_of(frame), frame.f_code.co_name
+
+
 def calling_module() -> str:
     """Return the name of the module that has called the caller."""
     return module_of(sys._getframe(2))

@@ -5,6 +5,7 @@ Any earlier statement of ours would fix the transaction's isolation level and sn
 
 from __future__ import annotations
 
+import operator
 import re
 import threading
 from contextlib import ExitStack, asynccontextmanager, contextmanager
@@ -92,7 +93,7 @@ class DriverHooks:
         """Add the hooks, or take the lock now if the driver has no place for them."""
         connection, driver = self._connection, _driver_of(self._connection)
         if hasattr(connection, "execute_wrapper"):
-            undo.enter_context(connection.execute_wrapper(self.before_call(_execute, 1)))
+            undo.enter_context(connection.execute_wrapper(self.before_call(operator.call, 1)))
         elif driver == "psycopg" and hasattr(connection, "cursor_factory"):
             _hook_psycopg(undo, connection, self)
         elif driver in {"pymysql", "MySQLdb"} and hasattr(connection, "query"):
@@ -132,10 +133,6 @@ class DriverHooks:
         """Write the result."""
         self._lock()
         self._transaction.add_result(self._connection)
-
-
-def _execute(execute: Callable[..., Any], *args: Any) -> Any:
-    return execute(*args)
 
 
 class AsyncDriverHooks:

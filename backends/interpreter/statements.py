@@ -14,6 +14,7 @@ from itertools import count, takewhile
 from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.interpreter.frames import function_of, module_of
 from callboard.backends.system import WINDOWS
 from callboard.core.errors import QueueError, TimeLimitExceeded
 from callboard.core.job import run_for_job
@@ -37,18 +38,14 @@ _POLLS_MIN: Final = 2
 """The minimum number of checks, because work queued for a thread pool is not in any thread yet."""
 
 
-def _as_keyboard_interrupt(kind: type[TimeLimitExceeded]) -> type[TimeLimitExceeded]:
-    """Return a class that psycopg treats as Ctrl-C: it cancels the statement and keeps the connection usable."""
-    return type("StatementInterrupted", (kind, KeyboardInterrupt), {})
-
-
 def interruption_for(thread: int, waits: _Waits, kind: type[TimeLimitExceeded]) -> type[TimeLimitExceeded]:
     """Return the class to raise in a thread. If its driver then cancels the statement, remove that from `waits`."""
     if waits.get(thread, ("", None))[0] != "psycopg":
         return kind
     if thread == threading.main_thread().ident and not WINDOWS:  # only a signal ends psycopg's wait
         del waits[thread]
-    return _as_keyboard_interrupt(kind)
+    # psycopg treats this as Ctrl-C: it cancels the statement and keeps the connection usable.
+    return type("StatementInterrupted", (kind, KeyboardInterrupt), {})
 
 
 def interrupt_statements(token: Token, leftovers: Leftovers, wait_s: float = 0) -> type[TimeLimitExceeded]:
@@ -88,13 +85,11 @@ def cancel_statements(waits: _Waits, leftovers: Leftovers) -> None:
 
 def _cancel_all(token: Token, waits: _Waits, leftovers: Leftovers, sent: Callable[[], None]) -> None:
     """Cancel these statements, and later ones from the job's helper threads, which are not interrupted."""
-    tell: Callable[[], None] | None = sent
     end_s = time.monotonic() + _FOLLOWED_S
     for polls in count():
         cancel_statements(waits, leftovers)
-        if tell is not None:
-            tell()
-            tell = None
+        if polls == 0:
+            sent()
         time.sleep(_POLL_S)
         if time.monotonic() > end_s or (polls > _POLLS_MIN and not _threads_of(token)):
             return
@@ -131,22 +126,18 @@ def _threads_of(token: Token, *, helpers: bool = True) -> dict[int, list[FrameTy
     found: dict[int, list[FrameType]] = {}
     for ident, frame in _current_frames().items():
         stack = [one for one, _ in walk_stack(frame)]
-        innermost = next((one for one in stack if _function_of(one) in calls), None)  # a pool's thread is reused
+        innermost = next((one for one in stack if function_of(one) in calls), None)  # a pool's thread is reused
         if innermost is not None:
-            about = innermost.f_locals[calls[_function_of(innermost)]]
+            about = innermost.f_locals[calls[function_of(innermost)]]
             if about.token == token:
                 found[ident] = stack
     return found
 
 
-def _function_of(frame: FrameType) -> tuple[str, str]:
-    return str(frame.f_globals.get("__name__")), frame.f_code.co_name
-
-
 def stacks_of(threads: Collection[int]) -> dict[int, list[FrameType]]:
     """Return these threads' frames within their innermost step. The connections of the job around it are not its."""
     def is_within(frame: FrameType) -> bool:
-        return not _function_of(frame)[0].endswith(".durable.step_calls")
+        return not module_of(frame).endswith(".durable.step_calls")
 
     return {ident: list(takewhile(is_within, (one for one, _ in walk_stack(frame))))
             for ident, frame in _current_frames().items() if ident in threads}
@@ -165,7 +156,7 @@ def statements_in(threads: Mapping[int, list[FrameType]]) -> _Waits:
 def _waits_for(frames: list[FrameType]) -> tuple[str, Any] | None:
     """Return the driver and connection of the innermost frame that has one."""
     for frame in frames:
-        package = _function_of(frame)[0].partition(".")[0]
+        package = module_of(frame).partition(".")[0]
         for value in frame.f_locals.values():
             if (found := _connection_in(value)) is not None and (found[0] == package or found[0] in _WITHOUT_FRAMES):
                 return found

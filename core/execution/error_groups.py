@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import math
 from datetime import timedelta
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from callboard.core.errors import Asleep, PermanentError, RetryLater, Snooze, TimeLimitExceeded
 from callboard.core.execution.retry_advice import NEVER, advised_delay_s
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 PARTS_MAX: Final = 100
 """The maximum number of a group's errors that are examined."""
@@ -19,21 +16,14 @@ PARTS_MAX: Final = 100
 def parts_of(error: BaseException) -> list[BaseException]:
     """Flatten nested exception groups, in order. Any other error yields a list of itself."""
     found: list[BaseException] = []
-    for part in _walk(error):
-        found.append(part)
-        if len(found) == PARTS_MAX:
-            break
-    return found
-
-
-def _walk(error: BaseException) -> Iterator[BaseException]:
     waiting = [error]
-    while waiting:
+    while waiting and len(found) < PARTS_MAX:
         part = waiting.pop()
         if isinstance(part, BaseExceptionGroup):
             waiting.extend(reversed(part.exceptions))
         else:
-            yield part
+            found.append(part)
+    return found
 
 
 def only_sleeps(error: BaseException) -> bool:

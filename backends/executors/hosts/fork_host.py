@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import itertools
 import os
 import resource
 import signal
@@ -24,7 +23,7 @@ from callboard.backends.executors.hosts.host_base import WHY_MAX, HostBase
 from callboard.backends.executors.hosts.lifecycle_hooks import TAIL_LINES, why_not_imported
 from callboard.backends.executors.options import THREAD_VARIABLES
 from callboard.backends.executors.pools.link import ProcessLink
-from callboard.backends.executors.shared_memory import MEMORY_BYTES, Barrier, ProcessFiles, SharedState
+from callboard.backends.executors.shared_memory import MEMORY_BYTES, ProcessFiles, SharedState
 from callboard.backends.executors.stop_signal import NodeStopSignal
 from callboard.backends.executors.wire import FromForkServer, ToForkServer
 from callboard.backends.executors.worker_process.raw_output import RawOutput
@@ -54,7 +53,7 @@ _EFFECT_OF_THREADS: Final = {
 }
 _STOP_S: Final = 10.0
 _STOP_IMPORT_S: Final = 1.0
-_SEND_S: Final = 2.0
+_SEND_TIMEVAL: Final = struct.pack("@ll", 2, 0)  # two seconds
 _ASKED_MAX: Final = 100
 """The most unanswered forks, and kills. About 280 messages fill the socket in each direction."""
 _POLL_S: Final = 0.01
@@ -105,9 +104,7 @@ class ForkHost(HostBase):
         self._may_rest = False
         self._well_since_s = 0.0
         self._replaced = False
-        self._barrier = Barrier()
-        self._sign: NodeStopSignal | None = None
-        self._idents = itertools.count(1)
+        self._sign = NodeStopSignal()
         self._links: dict[int, tuple[ProcessOwner, ProcessLink]] = {}
         self._asked: set[int] = set()
         self._doomed: deque[ProcessLink] = deque()
@@ -119,11 +116,6 @@ class ForkHost(HostBase):
         self._pause_s = 0.0
 
     # The contract -----------------------------------------------------------------------------------------------------
-
-    def start(self, on_progress: Callable[[float, str], None] | None = None) -> tuple[JobSpec, ...]:
-        """See ExecutorHost."""
-        self._sign = NodeStopSignal()
-        return super().start(on_progress)
 
     def stop(self) -> None:
         """See ExecutorHost. What still runs ends as INTERRUPTED."""
@@ -146,8 +138,7 @@ class ForkHost(HostBase):
             output.close()
         if self._channel is not None:
             self._channel.sock.close()
-        if self._sign is not None:
-            self._sign.close()
+        self._sign.close()
 
     # For pools --------------------------------------------------------------------------------------------------------
 
@@ -164,15 +155,13 @@ class ForkHost(HostBase):
 
     def show_stopping(self) -> None:
         """Let all jobs see that the node is stopping."""
-        if self._sign is not None:
-            self._sign.show()
+        self._sign.show()
 
     def fork(self, link: ProcessLink, settings: ProcessSettings) -> None:
         """Ask the fork server to fork a worker process. Runs in the I/O thread."""
         self._asked.add(link.ident)
-        if self._sign is not None:
-            wanted = sum(pool.processes.wanted for pool in self._pools)
-            self._send(ToForkServer.FORK, link.ident, list(settings), wanted, fds=(*link.child_fds, self._sign.fd))
+        wanted = sum(pool.processes.wanted for pool in self._pools)
+        self._send(ToForkServer.FORK, link.ident, list(settings), wanted, fds=(*link.child_fds, self._sign.fd))
         link.close_child_fds()
 
     def kill(self, link: ProcessLink) -> None:
@@ -222,7 +211,7 @@ class ForkHost(HostBase):
             self._launch_again()
             return
         self.fork_server_pid = self._process.pid
-        ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, _timeval(_SEND_S))
+        ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, _SEND_TIMEVAL)
         self._channel = FdChannel(ours)
         self._tail = []
         output = RawOutput(output_fd, self.io_loop, self.clock, self.options.output_lines_per_s,
@@ -321,8 +310,8 @@ class ForkHost(HostBase):
 
     def _exited(self, ident: int, status: int | None, why: str = "") -> None:
         self._answered(ident)
-        owner, link = self._links.pop(ident, (None, None))
-        if owner is not None and link is not None:
+        if ident in self._links:
+            owner, link = self._links.pop(ident)
             owner.exited(link, status, why)
         self._dying.discard(ident)
         self._kill_next()
@@ -433,11 +422,6 @@ def _wait_or_kill(process: subprocess.Popen[bytes], timeout_s: float) -> None:
         process.wait()
 
 
-def _timeval(seconds: float) -> bytes:
-    """Pack seconds as a struct timeval."""
-    return struct.pack("@ll", int(seconds), int(seconds % 1 * 1_000_000))
-
-
 # The file descriptors of a worker process: each takes five of those that its node may have open.
 
 def open_files() -> ProcessFiles:
@@ -452,7 +436,8 @@ def open_files() -> ProcessFiles:
         child_fds = (child_sock.fileno(), child_memory, child_stdout, child_stderr)
         _check_room(max(child_fds))
         opened.pop_all()
-    return ProcessFiles(sock, memory, stdout, stderr, child_sock, child_fds)
+    child_sock.detach()  # the link closes it with the other descriptors
+    return ProcessFiles(sock, memory, stdout, stderr, child_fds)
 
 
 def open_pipe(opened: ExitStack) -> tuple[int, int]:

@@ -164,9 +164,7 @@ class ForkServer:
                     os.kill(pid, number)
             case [ToForkServer.REST] if self._processes:
                 self._rest()
-            case [ToForkServer.STOP | ToForkServer.REST]:  # its worker process has just died, which was reported
-                self._stopping = True
-            case _:
+            case _:  # STOP, or REST when its worker process has just died, which was reported
                 self._stopping = True
 
     def _preload(self, processes: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import sys
 import threading
 from collections import deque
@@ -11,6 +12,7 @@ from callboard.backends.executors.hosts.io_loop import IoLoop
 from callboard.backends.executors.options import KINDS
 from callboard.backends.executors.pools.pool import ProcessPool
 from callboard.backends.executors.pools.process_memory import TICK_S
+from callboard.backends.executors.shared_memory import Barrier
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import AppImportFailed, UnknownOption
 from callboard.core.execution.readiness import PROGRESS_S
@@ -56,6 +58,8 @@ class HostBase:
         self.start_error = ""
         self._tail: list[str] = []
         self.fork_server_pid = 0
+        self._barrier = Barrier()
+        self._idents = itertools.count(1)
         self._pools: list[ProcessPool] = []
         self._untold: deque[tuple[str, dict[str, str | float]]] = deque(maxlen=_UNTOLD_MAX)
         self._imported = threading.Event()

@@ -44,7 +44,7 @@ class IoLoop:
         """Create the loop without starting its thread."""
         self._clock = clock
         self._selector = selectors.DefaultSelector()
-        self._calls: deque[Callable[[], None]] = deque()
+        self._calls: deque[Callable[[], object]] = deque()
         self._timers: list[tuple[float, int, Timer]] = []
         self._sweep_at = _SWEEP_MIN
         self._order = itertools.count()
@@ -63,7 +63,7 @@ class IoLoop:
         """True if the caller is the I/O thread."""
         return threading.current_thread() is self._thread
 
-    def call(self, function: Callable[[], None]) -> None:
+    def call(self, function: Callable[[], object]) -> None:
         """Schedule a call in the I/O thread. Any thread may use this."""
         self._calls.append(function)
         if not self.here:  # the loop checks for calls before it waits
@@ -100,7 +100,7 @@ class IoLoop:
     def stop(self) -> None:
         """End the thread and wait for it. Idempotent. Called from the thread itself, it does not wait."""
         self._stopped = True
-        self.call(_nothing)
+        self._waker.notify()
         if not self.here and self._thread.ident is not None:
             self._thread.join()
 
@@ -147,13 +147,9 @@ class IoLoop:
             _guard(self._calls.popleft())
 
 
-def _guard(function: Callable[[], None]) -> None:
+def _guard(function: Callable[[], object]) -> None:
     """Run a callback and log its exception, so that one worker process's failure does not end the thread."""
     try:
         function()
     except Exception:  # noqa: BLE001 - it is logged, and the other worker processes go on
         _log.exception("an executor's callback failed")
-
-
-def _nothing() -> None:
-    """Do nothing. This only wakes the thread."""

@@ -6,7 +6,6 @@ import atexit
 import errno
 import faulthandler
 import sys
-import traceback
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.runs.job_runner import in_a_line
@@ -101,8 +100,3 @@ def _call(kind: str, function: Callable[[], Any], wait: Wait) -> None:
             wait(returned)
     except BaseException as error:
         raise HookFailed(kind, function, error) from error
-
-
-def print_cause(error: HookFailed) -> None:
-    """Print a hook's traceback to the worker process's output, from which it reaches the events."""
-    traceback.print_exception(error.__cause__)

@@ -115,17 +115,10 @@ def thread_names() -> dict[int, str]:
 
 def descendants(roots: Iterable[int], table: list[Process]) -> set[int]:
     """Return the pids that descend from `roots` or are in a group or session led by one, without the roots."""
-    found = set(roots)
-    roots = frozenset(found)
-    grown = True
-    while grown:
-        grown = False
-        for process in table:
-            if process.pid in found:
-                continue
-            if process.parent in found or process.group in found or process.session in found:
-                found.add(process.pid)
-                grown = True
+    roots = set(roots)
+    found = roots.copy()
+    while more := {one.pid for one in table if found & {one.parent, one.group, one.session}} - found:
+        found |= more
     return found - roots
 
 
@@ -268,10 +261,7 @@ def _kill_below(top: int) -> bool:
     """
     table = processes(top)
     below = {top}
-    grown = True
-    while grown:
-        found = {process.pid for process in table if process.parent in below} - below
-        below |= found
-        grown = bool(found)
+    while more := {process.pid for process in table if process.parent in below} - below:
+        below |= more
     refused = _kill(below - {top})
     return not refused or any(process.parent == top and process.pid not in refused for process in table)

@@ -7,7 +7,6 @@ reports the app's jobs. The pool, shared memory and frames are as on Linux.
 from __future__ import annotations
 
 import errno
-import itertools
 import os
 import threading
 from contextlib import ExitStack, closing, suppress
@@ -54,9 +53,7 @@ class SpawnHost(HostBase):
     def __init__(self, app: tuple[str, ...], kind: Kind, options: ExecutorOptions, clock: Clock) -> None:
         """Create the host without starting anything. Raises UnknownOption for an unknown kind."""
         super().__init__(app, kind, options, clock)
-        self._barrier = Barrier()
         self._families = Families()
-        self._idents = itertools.count(1)
         self._alive: set[SpawnedProcess] = set()
         self._spare: SpawnedProcess | None = None
         self._shown = False

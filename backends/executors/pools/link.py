@@ -5,11 +5,12 @@ from __future__ import annotations
 import math
 import os
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.pools.process_socket import ProcessSocket
 from callboard.backends.executors.pools.process_work import ProcessWork
-from callboard.backends.executors.shared_memory import CELL_READS, CHECK, RING, SharedState
+from callboard.backends.executors.shared_memory import CELL_READS, CHECK, LEASE, RING, SharedState
 from callboard.backends.executors.usage import UsageWatch
 from callboard.backends.executors.worker_process.raw_output import RawOutput
 from callboard.core.execution.prefetch import HELD_MAX
@@ -129,7 +130,6 @@ class ProcessLink:
         self.polls = ProcessPolls(files.memory, barrier)
         self.usage = UsageWatch(files.memory)
         self.rss = ResidentMemory()
-        self._child_sock = files.child_sock
         self._pipes = {"stdout": files.stdout, "stderr": files.stderr}
 
     def read_output(
@@ -137,21 +137,16 @@ class ProcessLink:
     ) -> None:
         """Begin to read the worker process's descriptors 1 and 2."""
         for name, fd in self._pipes.items():
-            def on_output(lines: list[str], dropped: int, stream: str = name) -> None:
-                tell(stream, lines, dropped)
-
-            output = RawOutput(fd, self._io_loop, clock, lines_per_s, line_max, on_output)
+            output = RawOutput(fd, self._io_loop, clock, lines_per_s, line_max, partial(tell, name))
             output.start()
             self.outputs.append(output)
         self._pipes = {}
 
     def close_child_fds(self) -> None:
         """Close our copies of the worker process's descriptors, now that it has its own. Idempotent."""
-        if self._child_sock is not None:
-            self._child_sock.close()
-            for fd in self.child_fds[1:]:
-                os.close(fd)
-            self._child_sock = None
+        for fd in self.child_fds:
+            os.close(fd)
+        self.child_fds = ()
 
     def close(self) -> None:
         """Drain the pipes, and release all resources."""
@@ -177,4 +172,4 @@ class ProcessLink:
 
     def set_lease(self, deadline_ns: int) -> None:
         """See Executor.set_lease."""
-        self.memory.words[0] = deadline_ns
+        self.memory.words[LEASE] = deadline_ns

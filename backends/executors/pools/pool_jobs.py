@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from callboard.backends.executors.pools.link import ProcessLink
     from callboard.backends.executors.pools.pending_jobs import Waiting
     from callboard.backends.executors.pools.process_jobs import Span
-    from callboard.core.records import ErrorRecord, TakenJob
+    from callboard.core.records import ErrorRecord
 
 _NS: Final = 1e9
 _LIMIT: Final = itemgetter(2)
@@ -174,7 +174,7 @@ class PoolJobs:
         """Handle revoked jobs that the worker process has skipped. Most were requeued long before."""
         held = [span for span in passed if not span.piece.taken_back]
         cancelled = [entry.token for index in link.work.cancelled for span in held
-                     if 0 <= index - span.number < span.jobs and (entry := link.work.entry(index)) is not None]
+                     if 0 <= index - span.number < span.jobs and (entry := link.work.jobs.one(index)) is not None]
         for span in passed:
             link.work.forget(span)
         self.accept_again([span.assigned for span in held], cancelled)
@@ -197,7 +197,7 @@ class PoolJobs:
                 int(index), int(kind), error, bool(permanent), retry_after_s, snooze_s, float(duration_s), result,
                 state,
             ] if EndKind.COMPLETED <= kind <= EndKind.ASLEEP:
-                entry = link.work.entry(index)
+                entry = link.work.jobs.one(index)
                 if entry is None:
                     return None
                 link.work.ended += 1
@@ -230,7 +230,7 @@ class PoolJobs:
         """
         maybe_stop = not link.killed_for and may_be_a_stop(status)
         self.collect(link)
-        entries = {entry.number: entry for entry in link.work.entries()}
+        entries = {entry.number: entry for entry in link.work.jobs.each()}
         starts = {entry.number: start_s for entry, start_s in link.work.runs()}
         verdict = fates(
             link.work.states(), overran=link.work.overran, cancelled=link.work.cancelled,
@@ -310,8 +310,9 @@ class PoolJobs:
 
     def _unfit(self, ranges: Iterable[AssignedRange]) -> None:
         for assigned in ranges:
-            self.others += [RunEnd(job.token, EndKind.RAISED, _no_frame(job), permanent=True)
-                            for job in assigned.each()]
+            for job in assigned.each():
+                why = f"job {job.id!r} can't be sent to a worker process: too large or malformed"
+                self.others.append(RunEnd(job.token, EndKind.RAISED, error_record("CodecError", why), permanent=True))
 
 
 def _death_error(kind: EndKind, how: str, limit_s: float, steps: str, stack: str) -> ErrorRecord | None:
@@ -324,10 +325,6 @@ def _death_error(kind: EndKind, how: str, limit_s: float, steps: str, stack: str
         EndKind.DISPLACED: error_record("ChildDied", "its process was killed to stop another job"),
         EndKind.INTERRUPTED: _INTERRUPTED,
     }.get(kind)
-
-
-def _no_frame(job: TakenJob) -> ErrorRecord:
-    return error_record("CodecError", f"job {job.id!r} can't be sent to a worker process: too large or malformed")
 
 
 def how_it_ended(status: int | None) -> str:

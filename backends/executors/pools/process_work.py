@@ -36,6 +36,7 @@ class ProcessWork:
     """One worker process's slots and jobs, guarded by the pool's lock.
 
     Attributes:
+        jobs: Its jobs by index: those held, and those revoked and not yet skipped.
         ended: The number of jobs that ran and ended in it, with any outcome.
         alone: It holds a job that needs the worker process to itself.
         kept: The `careful` jobs for which it reserves slots until they are admitted.
@@ -52,7 +53,7 @@ class ProcessWork:
         self._socket = socket
         self._memory = memory
         self._barrier = barrier
-        self._given = ProcessJobs(memory.ring_buffer)
+        self.jobs = ProcessJobs(memory.ring_buffer)
         self._slots_ever = slots
         self.slots = slots
         self.alone = False
@@ -99,7 +100,7 @@ class ProcessWork:
 
     def give(self, ranges: Sequence[Waiting], default_timeout_s: float) -> list[AssignedRange]:
         """Send assignments, each with its jobs' expected duration and time limit. Return those that fit no frame."""
-        given, batch_bytes = self._given, 0
+        given, batch_bytes = self.jobs, 0
         refused: list[AssignedRange] = []
         batch: list[Piece] = []
         for whole, expected_s, timeout_s in ranges:
@@ -139,24 +140,12 @@ class ProcessWork:
             return [batch[0].assigned]
         return []
 
-    def entry(self, index: int) -> Span | None:
-        """Return the job with this index, if it is held, or revoked and not yet skipped."""
-        return self._given.one(index)
-
-    def entries(self) -> list[Span]:
-        """Return each held job, sorted by index."""
-        return self._given.each()
-
-    def find(self, token: Token) -> Span | None:
-        """Return the job with this token, if it is held."""
-        return self._given.find(token)
-
     def forget(self, span: Span) -> None:
         """Forget jobs that have ended or that the worker process has skipped."""
         self._forget(span.number, span.piece, span.jobs)
 
     def _forget(self, first: int, piece: Piece, jobs: int) -> None:
-        self._given.free(first, jobs)
+        self.jobs.free(first, jobs)
         if piece.taken_back:
             self.unskipped -= jobs
         else:
@@ -183,7 +172,7 @@ class ProcessWork:
 
     def collect(self) -> tuple[list[TokenRange], list[Span], list[Span]]:
         """Read the ring. Return the completed jobs (now forgotten), those with a result cell, and the skipped ones."""
-        states, spans, held = self._memory.ring_buffer.tobytes(), self._given.spans, self.held
+        states, spans, held = self._memory.ring_buffer.tobytes(), self.jobs.spans, self.held
         completed: list[TokenRange] = []
         returned: list[Span] = []
         passed: list[Span] = []
@@ -205,11 +194,11 @@ class ProcessWork:
     def states(self) -> dict[int, int]:
         """Return the state of each held job, by index."""
         ring_buffer = self._memory.ring_buffer
-        return {entry.number: ring_buffer[entry.number & MASK] for entry in self.entries()}
+        return {entry.number: ring_buffer[entry.number & MASK] for entry in self.jobs.each()}
 
     def runs(self) -> list[tuple[Span, float]]:
         """Return the running jobs with their start times."""
-        ring_buffer, one = self._memory.ring_buffer, self._given.one
+        ring_buffer, one = self._memory.ring_buffer, self.jobs.one
         return [(entry, start_s) for index, start_s in self._memory.running(self._slots_ever)
                 if ring_buffer[index & MASK] not in _OVER and (entry := one(index)) is not None
                 and not entry.piece.taken_back]
@@ -224,7 +213,7 @@ class ProcessWork:
 
     def drop(self) -> int:
         """Forget all jobs, whatever their state, without reporting them. Return their number."""
-        entries = self.entries()
+        entries = self.jobs.each()
         for entry in entries:
             self.forget(entry)
         return len(entries) + len(self.take_kept())
@@ -240,13 +229,13 @@ class ProcessWork:
         The worker process then reports each of the others as not started.
         """
         kept = self.take_kept()
-        self.revoked = self._memory.words[REVOKED] = self._given.next
+        self.revoked = self._memory.words[REVOKED] = self.jobs.next
         if not self._barrier.cross():
             return kept
-        waiting = starmap(Span, self._given.spans(self._memory.ring_buffer.tobytes(), _QUEUED))
+        waiting = starmap(Span, self.jobs.spans(self._memory.ring_buffer.tobytes(), _QUEUED))
         taken = in_order(span for span in waiting if not span.piece.taken_back)
         for span in taken:
-            self._given.take_back(span)
+            self.jobs.take_back(span)
             self.unskipped += span.jobs
             self._release(span.piece, span.jobs)
         return [span.assigned for span in taken] + kept

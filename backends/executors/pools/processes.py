@@ -431,7 +431,7 @@ class WorkerProcesses:
                                    lambda: self._kill_unresponsive(link, interrupted=True))
                 return
             blocker = link.memory.words[BLOCKER]
-            if link.work.entry(blocker) is not None:
+            if link.work.jobs.one(blocker) is not None:
                 link.work.overran = {blocker}  # other overrunning jobs had no chance to end in time
             self.kill(link, "overrun")
 
@@ -448,7 +448,7 @@ class WorkerProcesses:
         if link.work.garbled:
             self.kill(link, "protocol: it skipped a job that had not been recalled")
         elif link.given_up:
-            left = {entry.number for entry in link.work.entries()}
+            left = {entry.number for entry in link.work.jobs.each()}
             if left <= link.work.overran | link.work.cancelled and left:
                 self.kill(link, "overrun")
         elif link.work.ended and not link.recycle and not link.draining:  # before its first job, a new one is no better

@@ -119,9 +119,8 @@ class Watchdog:
         if link.work.stalled or len(runs) < link.work.slots or link.work.held == len(runs):
             return
         if all(now_s > _stalled_s(run) for run in runs):
-            link.work.stalled = True
             self._context.jobs.accept_again(link.work.take_back())
-            link.work.stalled = True  # again, because `take_back` resets it
+            link.work.stalled = True  # after `take_back`, which resets it
 
     def _warn(self, link: ProcessLink, index: int, now_s: float) -> None:
         link.work.warned[index] = now_s
@@ -159,9 +158,9 @@ class Watchdog:
                 context.jobs.others.append(RunEnd(token, EndKind.CANCELLED))
                 context.host.io_loop.call(self._processes.tend)
                 return True
-            if (entry := link.work.find(token)) is not None:
+            if (entry := link.work.jobs.find(token)) is not None:
                 taken = link.work.take_back()
-                waited = link.work.find(token) is None
+                waited = link.work.jobs.find(token) is None
                 if not waited:
                     self._cancel_running(link, entry)
                 context.jobs.accept_again(taken, [token] if waited else ())

@@ -61,7 +61,7 @@ class AsyncRunner:
         task.add_done_callback(lambda _: loop.stop())
         try:
             while not task.done():  # other code may stop the loop too
-                _run(loop)
+                run_loop(loop)
         finally:
             self._task = None
             if not task.done():
@@ -114,7 +114,7 @@ class AsyncRunner:
             runner.close()
 
 
-def _run(loop: asyncio.AbstractEventLoop) -> None:
+def run_loop(loop: asyncio.AbstractEventLoop) -> None:
     """Run the loop until it is stopped. A task's SystemExit also stops it, but is meant for that task's awaiter."""
     try:
         loop.run_forever()

@@ -43,12 +43,11 @@ from callboard.core.storage.ids import id_after, is_fresh, is_member
 from callboard.core.text.terminal import last_drawn, plain_line
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping
+    from collections.abc import Awaitable, Callable
 
     from callboard.backends.executors.shared_memory import SharedState
     from callboard.core.definitions.definition import JobDefinition
     from callboard.core.records.jobs import StateSave
-    from callboard.core.workflows.inputs import Input
 
 engine: Final = providers.engine()
 _PACKAGE: Final = __file__.rpartition("/backends/")[0]
@@ -364,7 +363,7 @@ class Run(Execution):
             return None if self.job.step == Step.FAILED_HOOK else definition.call(body)
         self.instance = definition.instance(body)
         if self.job.step == Step.FAILED_HOOK:
-            return self.instance.failed(self._failure())
+            return self.instance.failed(FailedJobError(*read_error(self.job.error or b"")))
         return self.instance.handle()
 
     def _refuse_replay(self) -> None:
@@ -373,12 +372,13 @@ class Run(Execution):
             engine.steps_of_run(self.context).has_unfit_arguments = True
 
     def read_inputs(self) -> None:
-        """Load the arguments that are results of other jobs. Raises PermanentError, and as `inputs_of_job`."""
+        """Load the arguments that are results of other jobs. Raises PermanentError, and as `read_from`."""
         body = self.read
         if body is not None and body.inputs:
             from callboard.core.execution.result_types import as_taken  # noqa: PLC0415 - for jobs of workflows alone
+            from callboard.core.workflows.workflow_results import read_from  # noqa: PLC0415 - as above
 
-            packed, types = inputs_of_job(body.inputs), self.definition.annotations.types
+            packed, types = read_from(engine.store_of_jobs(), body.inputs), self.definition.annotations.types
             try:
                 found = {name: as_taken(value, types.get(name)) for name, value in packed.items()}
             except CodecError as error:
@@ -448,9 +448,6 @@ class Run(Execution):
         if state or self.reported or (self.has_logged and self.result is not None):
             return Ending(EndKind.COMPLETED, result=self.result, state=state)
         return self.result
-
-    def _failure(self) -> FailedJobError:
-        return FailedJobError(*read_error(self.job.error or b""))
 
 
 @functools.cache
@@ -727,10 +724,3 @@ def _leave_ours_out(shown: traceback.TracebackException) -> None:
         theirs = [frame for frame in part.stack if not frame.filename.startswith(_OURS)]
         part.stack = traceback.StackSummary.from_list(theirs)
         part = part.__cause__ or part.__context__
-
-
-def inputs_of_job(inputs: Mapping[str, Input]) -> dict[str, Any]:
-    """Read the arguments of a workflow's job that are results of other jobs."""
-    from callboard.core.workflows.workflow_results import read_from  # noqa: PLC0415 - only jobs of workflows need it
-
-    return read_from(engine.store_of_jobs(), inputs)

@@ -6,13 +6,12 @@ import asyncio
 import functools
 import os
 import signal
-import sys
 import threading
-import traceback
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any
 
+from callboard.backends.executors.runs.aio import run_loop
 from callboard.backends.executors.runs.django_db import django_hook, uses_django
 from callboard.backends.executors.runs.job_runner import Ending, Run, unjudged
 from callboard.backends.executors.shared_memory import (
@@ -100,7 +99,7 @@ class AsyncProcess(WorkerProcess):
         self._slots = 0
         self._report_pending = False
         self._ended = False
-        self._threads: ThreadPoolExecutor | None = None
+        self._threads = ThreadPoolExecutor(SLOTS_MAX, "slot")  # it starts them on demand
         self.channel.nudge = self._nudge
         self._resize(self.settings.slots)
         if WINDOWS:
@@ -111,10 +110,7 @@ class AsyncProcess(WorkerProcess):
         signal.signal(SOFT_SIGNAL, self._on_blocked)
         self.ready()
         while not self._ended:
-            try:
-                self._loop.run_forever()  # restarted if a job stops the loop
-            except (SystemExit, KeyboardInterrupt):
-                traceback.print_exc(file=sys.stderr)  # a task that a job started and did not wait for
+            run_loop(self._loop)  # restarted if a job stops the loop
 
     def _listen(self) -> None:
         """Watch the socket from a thread. On Windows, the event loop that supports subprocesses can't watch sockets."""
@@ -262,15 +258,14 @@ class AsyncProcess(WorkerProcess):
                 result = run.call() if self.around is None else self.around[True].wait_for(run)
             else:
                 slot.is_async = False
-                result = await self._loop.run_in_executor(self._pool(), self._in_thread, slot, index, run, context)
+                result = await self._loop.run_in_executor(self._threads, self._in_thread, slot, index, run, context)
                 slot.is_async = True
             if isinstance(result, Ending):
                 return result
             if result is not None and hasattr(result, "__await__") and (large := run.keep_small(await result)):
                 await asyncio.to_thread(run.keep_large, large)
         except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
-            if self.forked:
-                self.leave_fork(error)
+            self.leave_if_forked(error)
             if slot.displaced and isinstance(error, asyncio.CancelledError):
                 return Ending(EndKind.DISPLACED)
             if slot.limited and isinstance(error, asyncio.CancelledError):
@@ -278,14 +273,9 @@ class AsyncProcess(WorkerProcess):
                 limit.__cause__ = error
                 return self.runs.judge(run, limit)
             return self.runs.judge(run, limit_behind(error))
-        if self.forked:
-            self.leave_fork(None)
+        if self.forked:  # saves a call
+            self.leave_if_forked(None)
         return None
-
-    def _pool(self) -> ThreadPoolExecutor:
-        if self._threads is None:
-            self._threads = ThreadPoolExecutor(SLOTS_MAX, "slot")
-        return self._threads
 
     def _in_thread(self, slot: Slot, index: int, run: Run, context: Context) -> Any:
         """Run a synchronous job. Return its awaitable, its Ending if it raised, or None."""
@@ -304,28 +294,21 @@ class AsyncProcess(WorkerProcess):
         try:
             slot.target.arm(index)
             self.memory.begin(slot.at)
-            result = context.copy().run(self._called if self.around is None else self._called_within, run)
+            result = context.copy().run(self._called, run)
         except BaseException as error:  # noqa: BLE001 - any exception of user code is a job outcome
-            if self.forked:
-                self.leave_fork(error)
+            self.leave_if_forked(error)
             return self.runs.judge(run, limit_behind(error))
-        if self.forked:
-            self.leave_fork(None)
+        self.leave_if_forked(None)
         return result
 
-    @staticmethod
-    def _called(run: Run) -> Any:
+    def _called(self, run: Run) -> Any:
         """Call the job, and return its awaitable if any. Other results are encoded here, under its time limit."""
-        result = run.call()
-        if hasattr(result, "__await__"):
+        if self.around is not None:  # hooks run in this thread too, as their resources may be bound to it
+            result = self.around[False].call(run, self.wait)
+        elif hasattr(result := run.call(), "__await__"):
             return result
         run.returned(result)
         return None
-
-    def _called_within(self, run: Run) -> None:
-        """Call the job within the app's hooks. They run in this thread too, as their resources may be bound to it."""
-        if self.around is not None:
-            run.returned(self.around[False].call(run, self.wait))
 
 
 async def _awaited(awaitable: Awaitable[Any]) -> Any:

@@ -10,13 +10,7 @@ from collections import deque
 from itertools import count, repeat
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
-from callboard.backends.executors.hosts.lifecycle_hooks import (
-    SLOT_VARIABLE,
-    HookFailed,
-    print_cause,
-    start_child,
-    stop_child,
-)
+from callboard.backends.executors.hosts.lifecycle_hooks import SLOT_VARIABLE, HookFailed, start_child, stop_child
 from callboard.backends.executors.ports import providers
 from callboard.backends.executors.runs.aio import AsyncRunner
 from callboard.backends.executors.runs.django_db import (
@@ -216,16 +210,13 @@ class WorkerProcess:
 
     def _tell_failed(self, error: Exception) -> None:
         if isinstance(error, HookFailed):
-            print_cause(error)
+            traceback.print_exception(error.__cause__)  # it reaches the events as output
         self.channel.log_event("child.hook_failed", None, {"error": in_a_line(error)})
 
     def leave_if_forked(self, error: BaseException | None) -> None:
         """Exit if this process was forked by a job and has returned from the job's code."""
-        if self.forked:
-            self.leave_fork(error)
-
-    def leave_fork(self, error: BaseException | None) -> None:
-        """End a process that a job forked and that came out of the job's code. Never returns."""
+        if not self.forked:
+            return
         status: object = 0
         if isinstance(error, SystemExit):
             status = error.code

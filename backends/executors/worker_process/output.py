@@ -222,10 +222,9 @@ class Output:
                     self._start_timer()
 
     def _tell_newest(self, token: Token | None, lines: _Lines) -> None:
-        with self._reporting:
-            fields, lines.newest = lines.newest, None
-            if fields is not None:
-                self._log_event("job.progress", token, fields)
+        fields, lines.newest = lines.newest, None
+        if fields is not None:
+            self._log_event("job.progress", token, fields)
 
     def _emit(self, token: Token | None, lines: _Lines, stream: str, line: bytes) -> None:
         for start in range(0, max(len(line), 1), self._line_max):

@@ -129,10 +129,7 @@ class RawOutput:
             self._tell_lines(0, self._limit.admit(lines))
             if self._limit.pending and not self._awaits_second:
                 self._awaits_second = True
-                self._io_loop.call(lambda: self._wait_until(int(now_s) + 1))
-
-    def _wait_until(self, due_s: float) -> None:
-        self._io_loop.later(due_s, self._second_over)
+                self._io_loop.call(lambda: self._io_loop.later(int(now_s) + 1, self._second_over))
 
     def _second_over(self) -> None:
         self._awaits_second = False

@@ -130,5 +130,5 @@ class Slot:
         result = run.call()
         if result is not None:
             run.returned(self.aio.run(result) if hasattr(result, "__await__") else result)
-        if process.forked:
-            process.leave_fork(None)
+        if process.forked:  # saves a call
+            process.leave_if_forked(None)
