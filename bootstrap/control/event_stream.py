@@ -7,7 +7,7 @@ import queue
 import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -67,23 +67,20 @@ def kept(sessions: Sequence[SessionView], wanted: FollowEvents, connect: Callabl
     pool.shutdown(wait=False)
     for source in sources:  # also ends the threads that still wait for a reply
         source.close()
-    errors = {node: _error_of(one) if one in answered else Unavailable(f"it did not answer within {ANSWER_S:g} s")
-              for one, node in asked.items()}
-    silent = {node: error for node, error in errors.items() if error is not None}
+    lines: list[dict[str, Any]] = []
+    silent: dict[str, QueueError] = {}
+    for answer, node in asked.items():
+        if answer not in answered:
+            silent[node] = Unavailable(f"it did not answer within {ANSWER_S:g} s")
+        elif isinstance(error := answer.exception(), QueueError):  # as from a node that has just exited
+            silent[node] = error
+        else:
+            lines += answer.result()
     if len(silent) == len(sessions):
         raise next(iter(silent.values()))
     for node, error in sorted(silent.items()):
         missing(node, str(error))
-    return _by_time([line for one, node in asked.items() if node not in silent for line in one.result()], wanted.last)
-
-
-def _error_of(answer: Future[list[dict[str, Any]]]) -> QueueError | None:
-    """Return a request's QueueError, as from a node that just exited, or None. Other exceptions propagate."""
-    try:
-        answer.result()
-    except QueueError as error:
-        return error
-    return None
+    return _by_time(lines, wanted.last)
 
 
 def _by_time(lines: list[dict[str, Any]], last: int) -> list[dict[str, Any]]:

@@ -8,6 +8,7 @@ from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
+from callboard.backends.threads import started
 from callboard.runtime.log_writer import echo_aside
 
 if TYPE_CHECKING:
@@ -52,10 +53,8 @@ class BackgroundThread(Generic[T]):
             self._warned = self._warned and bool(self._waiting)
             self._waiting.append(item)
             if self._thread is None:
-                thread = threading.Thread(target=self._run, name=self._name, daemon=True)
                 with suppress(RuntimeError):  # out of threads: the next item tries again
-                    thread.start()
-                    self._thread = thread
+                    self._thread = started(self._run, self._name)
             self._changed.notify_all()
 
     def finish(self, timeout_s: float) -> None:

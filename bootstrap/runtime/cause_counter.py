@@ -7,6 +7,7 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.threads import started
 from callboard.core.errors import CodecError, QueueError
 from callboard.core.monitoring.causes import Counted
 from callboard.core.monitoring.stored_causes import count_on, keep_counted, read_counted
@@ -38,13 +39,10 @@ class CauseCounter:
         busy = self._thread is not None and self._thread.is_alive()
         if busy or counts == self._seen or not any(one.failed for one in (*counts, *self._seen)):
             return
-        thread = threading.Thread(target=self.count, args=(counts,), name="callboard-causes", daemon=True)
         try:
-            thread.start()
+            self._thread = started(lambda: self.count(counts), "callboard-causes")
         except RuntimeError as error:  # the system is out of threads
             self._emit("node", "node.causes_lost", error=str(error))
-        else:
-            self._thread = thread
 
     def count(self, counts: Sequence[QueueCounts]) -> None:
         """Update the stored count, on the calling thread."""

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import threading
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.threads import started
 from callboard.core.errors import QueueError
 from callboard.core.monitoring.changes import record_leader
 from callboard.core.monitoring.versions import Started, record_version
 
 if TYPE_CHECKING:
+    import threading
     from collections.abc import Callable
 
     from callboard.core.ports import JobStore
@@ -26,7 +27,7 @@ class ChangeRecorder:
         self._store = store
         self._info = info
         self._emit = emit
-        self._threads: list[threading.Thread] = []
+        self._thread: threading.Thread | None = None
 
     def started(self, program: str, version: str) -> None:
         """Record the app's version. Called after its import, before any job runs."""
@@ -38,13 +39,10 @@ class ChangeRecorder:
 
     def leads(self, epoch: int) -> None:
         """Record a new term, on a separate thread so that the leader's first round does not wait."""
-        thread = threading.Thread(target=self._record_leader, args=(epoch,), name="callboard-chronicle", daemon=True)
         try:
-            thread.start()
+            self._thread = started(lambda: self._record_leader(epoch), "callboard-changes")
         except RuntimeError as error:  # the system is out of threads
             self._lost("leader", error)
-        else:
-            self._threads = [*(one for one in self._threads if one.is_alive()), thread]
 
     def _record_leader(self, epoch: int) -> None:
         try:
@@ -57,5 +55,5 @@ class ChangeRecorder:
 
     def close(self) -> None:
         """Wait briefly for a pending write. Call before the store is closed."""
-        for thread in self._threads[-1:]:
-            thread.join(_CLOSE_S)
+        if self._thread is not None:
+            self._thread.join(_CLOSE_S)

@@ -81,12 +81,12 @@ class Stream:
         self._kept = deque(kept)
         self._follow = wanted.follow
         self._parts = wanted.parted
-        self._ended = False
+        self.ended = False  # the end marker has been produced
 
     def frames(self, room: int) -> bytes:
         """Encode about `room` bytes of pending events as frames, with an end marker after the last."""
         out = bytearray()
-        while len(out) < room and not self._ended:
+        while len(out) < room and not self.ended:
             if self._kept:
                 out += frame(event_line(self._kept.popleft(), 0))
             elif self._parts:
@@ -97,7 +97,7 @@ class Stream:
             elif self._follow:
                 break
             else:
-                self._ended = True
+                self.ended = True
                 out += frame(EventsEnd())
         return bytes(out)
 
@@ -106,17 +106,12 @@ class Stream:
         self._unfollow()
         self._follow = False
 
-    @property
-    def ended(self) -> bool:
-        """True once the end marker has been produced."""
-        return self._ended
-
 
 class Connection:
     """A client's connection. Used only by the control thread."""
 
     def __init__(self, sock: socket.socket, number: int, now_s: float, endpoint: SocketEndpoint | None = None) -> None:
-        """Give a new client five seconds for its first frame. With a `endpoint`, it must authenticate before that."""
+        """Give a new client five seconds for its first frame. With an `endpoint`, it must authenticate before that."""
         self._endpoint = endpoint
         self._greeting = b""
         self.sock = sock

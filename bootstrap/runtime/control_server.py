@@ -7,7 +7,6 @@ never waits for the Dispatcher's reply, so a slow client costs only one of the 6
 from __future__ import annotations
 
 import selectors
-import socket
 import threading
 from collections import deque
 from contextlib import suppress
@@ -18,6 +17,7 @@ import pykka
 from callboard.actors.framework.base import CLUSTER, DISPATCHER, HEARTBEAT
 from callboard.actors.framework.directory import ask_later, message_of
 from callboard.backends.system import peer_uid, user_id
+from callboard.backends.waker import Waker
 from callboard.control.commands import this_user
 from callboard.control.socket_file import ControlSocket, open_control_socket
 from callboard.core.checks import did_you_mean
@@ -53,6 +53,7 @@ from callboard.runtime.logs import passes
 from callboard.stores import RELAY_GREETING
 
 if TYPE_CHECKING:
+    import socket
     from collections.abc import Callable, Sequence
 
     from callboard.actors.framework.directory import Directory
@@ -80,23 +81,19 @@ PAUSE_S: Final = 1.0
 """The pause in accepting connections when the process is out of file descriptors."""
 
 
-def node_answers(log: EventLog, specs: Callable[[], Sequence[JobSpec]], sealing: KeyFingerprints | None,
-                 boot_id: str) -> Callable[[Message], Message | None]:
-    """Return a function that answers AskJobs and AskEvents, and returns None for other messages.
+def node_answer(log: EventLog, specs: Sequence[JobSpec], sealing: KeyFingerprints | None, boot_id: str,
+                message: Message) -> Message | None:
+    """Answer AskJobs and AskEvents, and return None for other messages.
 
     Replies go through the cluster backend, so job output is encrypted if the node has a payload key.
     """
-
-    def answer(message: Message) -> Message | None:
-        match message:
-            case AskJobs():
-                return known_jobs(specs(), message)
-            case AskEvents():
-                return sealed_page(log, message, sealing, boot_id)
-            case _:
-                return None
-
-    return answer
+    match message:
+        case AskJobs():
+            return known_jobs(specs, message)
+        case AskEvents():
+            return sealed_page(log, message, sealing, boot_id)
+        case _:
+            return None
 
 
 def known_jobs(specs: Sequence[JobSpec], asked: AskJobs) -> KnownJobs:
@@ -158,9 +155,7 @@ class ControlServer:
         self._refusals = Refusals(lambda reason, times: self._emit("control.refused", reason=reason, times=times))
         self._answers: deque[tuple[int, object]] = deque()
         self._more: deque[int] = deque()
-        self._waker, self._woken = socket.socketpair()
-        self._waker.settimeout(0)
-        self._woken.settimeout(0)
+        self._waker = Waker()
         self._accept_again_s: float | None = None
         self._check_at_s = clock.boot_s() + CHECK_S
         self._closing = False
@@ -171,7 +166,7 @@ class ControlServer:
     def open(self, store: str, node: str) -> str:
         """Start serving on a thread, and return the socket's path for NodeInfo. Raises as open_control_socket."""
         self._socket = open_control_socket(store, node)
-        self._selector.register(self._woken, selectors.EVENT_READ)
+        self._selector.register(self._waker, selectors.EVENT_READ)
         self._selector.register(self._socket.listener, selectors.EVENT_READ)
         self._thread.start()
         return str(self._socket.path)
@@ -179,21 +174,15 @@ class ControlServer:
     def close(self) -> None:
         """Send followers the last events, stop the thread, and remove the socket file. Idempotent."""
         self._closing = True
-        self._wake()
+        self._waker.notify()
         if self._thread.is_alive():
             self._thread.join()
         if self._socket is not None:
             self._socket.close()
-        for end in (self._waker, self._woken):
-            end.close()
+        self._waker.close()
 
     def _emit(self, event: str, **fields: Any) -> None:
         self._log.emit("control", event, **fields)
-
-    def _wake(self) -> None:
-        """Wake the control thread. Safe from any thread."""
-        with suppress(OSError):  # full: it is awake; closed: it has ended
-            self._waker.send(b"!")
 
     # The thread
 
@@ -231,7 +220,7 @@ class ControlServer:
         for key, mask in self._selector.select(wait_s):
             if key.data is not None:
                 self._guarded(key.data, lambda c, mask=mask: self._ready(c, mask))  # type: ignore[misc]  # mypy can't infer a lambda with a default
-            elif key.fileobj is self._woken:
+            elif key.fileobj is self._waker:
                 self._on_wake()
             else:
                 self._accept()
@@ -249,9 +238,7 @@ class ControlServer:
 
     def _on_wake(self) -> None:
         """Handle a wake-up: deliver replies, serve queued requests, and send events to followers."""
-        with suppress(OSError):
-            while self._woken.recv(4096):
-                pass
+        self._waker.clear()
         while self._answers:
             number, answer = self._answers.popleft()
             connection = self._connections.get(number)
@@ -397,7 +384,7 @@ class ControlServer:
             else:
                 if body is not None and connection.reading and len(connection.buffer):
                     self._more.append(connection.number)
-                    self._wake()
+                    self._waker.notify()
         self._limit_input()
         self._watch(connection)
 
@@ -427,7 +414,7 @@ class ControlServer:
         if isinstance(message, AskJobs):
             self._done(connection, connection.answer(known_jobs(self._specs(), message), now_s))
         elif isinstance(message, FollowEvents):
-            connection.stream = Stream(self._log, message, self._wake)
+            connection.stream = Stream(self._log, message, self._waker.notify)
             self._done(connection, connection.write(now_s))
         elif isinstance(message, OrderGiven):
             self._order_given(message)
@@ -467,7 +454,7 @@ class ControlServer:
             if isinstance(message, ADMIN_COMMANDS) and isinstance(answer, Done):
                 self._emit("order.given", **order_event(message, this_user(), answer.count))
             self._answers.append((number, answer))
-            self._wake()
+            self._waker.notify()
 
         connection.ask(now_s)
         try:

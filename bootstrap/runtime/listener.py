@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
 from callboard.backends.extras import install
+from callboard.backends.threads import started
 from callboard.core.errors import InvalidArgument, QueueError, UsageError
 from callboard.core.monitoring.demand import demand
 
@@ -51,6 +52,7 @@ class Listener:
 
     def __init__(self, address: str) -> None:
         """Start listening; see `address_of`. Raises UsageError if the address can't be bound."""
+        host, port = address_of(address)
         listener, room = self, threading.BoundedSemaphore(AT_ONCE)
 
         class Handler(BaseHTTPRequestHandler):
@@ -82,20 +84,17 @@ class Listener:
                 """Suppress the access log."""
 
         class Server(ThreadingHTTPServer):
-            address_family = _family(address)
+            address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
 
             def handle_error(self, request: object, client_address: object) -> None:
                 """Ignore clients that disconnect or send invalid HTTP."""
 
-        host, port = address_of(address)
         try:
             self._server = Server((host, port), Handler)
         except OSError as error:
             raise UsageError(f"monitor: can't listen at {host}:{port}: {error.strerror or error}") from error
         self.port = int(self._server.server_address[1])
-        self._thread = threading.Thread(target=self._server.serve_forever, args=(0.2,), name="callboard-monitor",
-                                        daemon=True)
-        self._thread.start()
+        started(lambda: self._server.serve_forever(0.2), "callboard-monitor")
 
     def close(self) -> None:
         """Stop the server."""
@@ -155,7 +154,3 @@ class Listener:
 def text_response(status: HTTPStatus, text: str) -> Answer:
     """Build a plain-text response."""
     return Answer(status, _TEXT, f"{text}\n".encode())
-
-
-def _family(address: str) -> int:
-    return socket.AF_INET6 if ":" in address_of(address)[0] else socket.AF_INET

@@ -11,6 +11,7 @@ from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Final, TextIO
 
 from callboard.backends.system import is_console
+from callboard.backends.threads import started
 from callboard.core.text.printable import printable_lines
 
 if TYPE_CHECKING:
@@ -71,9 +72,7 @@ class LogWriter:
     def _start(self) -> None:
         with self._lock, suppress(RuntimeError):  # out of threads: the next event tries again
             if self._thread is None:
-                thread = threading.Thread(target=self._run, name="callboard-log", daemon=True)
-                thread.start()
-                self._thread = thread
+                self._thread = started(self._run, "callboard-log")
 
     def _run(self) -> None:
         for event in iter(self._waiting.get, None):
@@ -125,12 +124,10 @@ def _file_of(stream: TextIO) -> int | None:
 
 def echo_aside(line: str) -> threading.Thread | None:
     """Write a line to standard error in the background. Return the thread, or None if none could be started."""
-    thread = threading.Thread(target=_echo, args=(f"{printable_lines(line)}\n",), name="callboard-says", daemon=True)
     try:
-        thread.start()
+        return started(lambda: _echo(f"{printable_lines(line)}\n"), "callboard-echo")
     except RuntimeError:
         return None
-    return thread
 
 
 def _echo(text: str) -> None:

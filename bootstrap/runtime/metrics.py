@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import accumulate
 from typing import TYPE_CHECKING, Final, get_args
 
 from prometheus_client import CollectorRegistry
@@ -34,50 +35,33 @@ _OF_A_JOB: Final = ("queue", "name", "exported_job")
 """Prometheus reserves `job` and renamed ours to `exported_job`. Dashboards query that, so it repeats `name`."""
 
 
-class NodeMetrics(Collector):
-    """This node's metrics, summed over its pools, and the cluster's while it leads."""
-
-    def __init__(self, parts: Parts, specs: Sequence[JobSpec], up_s: float, stored: Sequence[Metric] | None) -> None:
-        """Prepare one scrape.
-
-        Args:
-            parts: The node's parts.
-            specs: The jobs that its app defines.
-            up_s: The time since counting began.
-            stored: The cluster's metrics, or None if the store did not answer.
-        """
-        self._parts = parts
-        self._specs = specs
-        self._up_s = up_s
-        self._stored = stored
-
-    def collect(self) -> Iterator[Metric]:
-        """Yield all metric families."""
-        parts = self._parts
-        yield from _of_jobs(parts, self._specs)
-        slots = GaugeMetricFamily("callboard_node_slots", "Jobs that this node runs at once", labels=["pool"])
-        busy = GaugeMetricFamily("callboard_node_busy_slots", "Slots of this node that run a job", labels=["pool"])
-        for pool in list(parts.pools.values()):
-            slots.add_metric([pool.report.name], pool.report.slots)
-            busy.add_metric([pool.report.name], min(pool.report.slots, len(pool.running())))
-        yield slots
-        yield busy
-        yield GaugeMetricFamily("callboard_node_uptime_seconds", "For how long this node has counted", value=self._up_s)
-        yield _leads(bool(parts.epoch[0]))
-        yield from ClusterMetrics(self._stored).collect()
-
-
 class ClusterMetrics(Collector):
     """The store's availability and the metrics read from it."""
 
-    def __init__(self, stored: Sequence[Metric] | None) -> None:
-        """Keep the store's metrics, or None if it did not answer."""
+    def __init__(self, stored: Sequence[Metric] | None, own: Iterable[Metric] = ()) -> None:
+        """Keep the store's metrics, or None if it did not answer, and those of the node that is scraped."""
+        self._own = own
         self._stored = stored
 
     def collect(self) -> Iterator[Metric]:
         """Yield all metric families."""
+        yield from self._own
         yield GaugeMetricFamily("callboard_store_up", "1 if the store answered", value=self._stored is not None)
         yield from self._stored or ()
+
+
+def of_node(parts: Parts, specs: Sequence[JobSpec], up_s: float) -> Iterator[Metric]:
+    """Yield a node's metrics, summed over its pools. `specs` are its app's jobs, and it has counted for `up_s`."""
+    yield from _of_jobs(parts, specs)
+    slots = GaugeMetricFamily("callboard_node_slots", "Jobs that this node runs at once", labels=["pool"])
+    busy = GaugeMetricFamily("callboard_node_busy_slots", "Slots of this node that run a job", labels=["pool"])
+    for pool in list(parts.pools.values()):
+        slots.add_metric([pool.report.name], pool.report.slots)
+        busy.add_metric([pool.report.name], min(pool.report.slots, len(pool.running())))
+    yield slots
+    yield busy
+    yield GaugeMetricFamily("callboard_node_uptime_seconds", "For how long this node has counted", value=up_s)
+    yield _leads(bool(parts.epoch[0]))
 
 
 def in_leaders_place(store: JobStore, nodes: Sequence[NodeView]) -> Iterator[Metric]:
@@ -124,10 +108,7 @@ def _histogram(name: str, help_text: str, labels: list[str],
         for key, one in part.items():
             sums.setdefault(key, Histogram()).join(one)
     for key, one in sums.items():
-        below, buckets = 0, list[tuple[str, float]]()
-        for bound, count in zip((*map(str, BUCKETS_S), "+Inf"), one.counts, strict=True):
-            below += count
-            buckets.append((bound, below))
+        buckets = list(zip((*map(str, BUCKETS_S), "+Inf"), accumulate(one.counts), strict=True))
         family.add_metric(key, buckets, one.total_s)
     return family
 

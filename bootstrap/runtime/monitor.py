@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from callboard.actors.framework.base import Parts
     from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.ports import JobStore
-    from callboard.runtime.metrics import NodeMetrics
+    from callboard.runtime.metrics import ClusterMetrics
 
 ANSWER_S: Final = 2.0
 """Timeout for the Supervisor's reply, after which the node counts as stuck."""
@@ -83,12 +83,12 @@ class Monitor(Listener):
         short = [one.describe(name, details=False) for name, one in pools.items() if one.is_notable]
         return text_response(HTTPStatus.OK, "; ".join(["it takes jobs", *short]))
 
-    def numbers(self) -> NodeMetrics:
+    def numbers(self) -> ClusterMetrics:
         """Return this node's metrics, and the cluster's while it leads and the store answers."""
-        from callboard.runtime.metrics import NodeMetrics  # noqa: PLC0415 - an extra
+        from callboard.runtime.metrics import ClusterMetrics, of_node  # noqa: PLC0415 - an extra
 
         self._parts.scraped_s[0] = now_s = self._parts.clock.boot_s()
-        return NodeMetrics(self._parts, self._specs(), now_s - self._begun_s, self._stored.get())
+        return ClusterMetrics(self._stored.get(), of_node(self._parts, self._specs(), now_s - self._begun_s))
 
     def _read_store(self) -> list[Metric]:
         """Read the cluster's metrics on the leader only, so that sums over nodes count them once."""

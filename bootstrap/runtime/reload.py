@@ -17,7 +17,7 @@ from callboard.backends.extras import not_installed
 from callboard.backends.system import OWN_GROUP, WAIT_MAX_S
 from callboard.config.files import OWN_FILE, SHARED_FILE
 from callboard.core.errors import Unavailable
-from callboard.runtime.serve import STOP_SIGNALS
+from callboard.runtime.serve import handle_stop_signals
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Sequence
@@ -92,7 +92,7 @@ def serve_reloading(args: Sequence[str], folders: Sequence[Path], echo: Callable
     """
     starts = command or [sys.executable, "-m", "callboard.runtime.watched", *args]
     events: SimpleQueue[_Event] = SimpleQueue()
-    with _watching(folders, events), _signals(events):
+    with _watching(folders, events), handle_stop_signals(lambda number, _: events.put(_Asked(number))):
         while True:
             code, cause = _until_end(_start(starts, events), events, echo)
             if isinstance(cause, _Asked) or (cause is None and code == 0):
@@ -187,16 +187,3 @@ def _watching(folders: Sequence[Path], events: SimpleQueue[_Event]) -> Generator
     finally:
         ended.set()
         watcher.join()
-
-
-@contextmanager
-def _signals(events: SimpleQueue[_Event]) -> Generator[None]:
-    before: dict[int, Any] = {}
-    for one in STOP_SIGNALS:
-        if signal.getsignal(one) is not signal.SIG_IGN:
-            before[one] = signal.signal(one, lambda came, _: events.put(_Asked(came)))
-    try:
-        yield
-    finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)

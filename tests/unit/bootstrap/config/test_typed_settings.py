@@ -11,9 +11,9 @@ from callboard.cli.options import Seconds
 from callboard.config import files
 from callboard.config.addresses import canonical_url
 from callboard.config.files import is_private_file, read_secret
-from callboard.config.settings import default_slots, parse_pool
+from callboard.config.settings import parse_pool
 from callboard.config.sources import Config
-from callboard.core.config import queue_flag
+from callboard.core.config import DEFAULT_SLOTS, queue_flag
 from callboard.core.errors import InvalidArgument, UnknownOption
 from callboard.core.records import QueueShare
 from callboard.core.text.typed import bare, bare_address, decoded, duration_s
@@ -102,7 +102,7 @@ def test_several_queues_in_a_variable(text: str, tmp_path: Path):
 def test_queues_that_share_slots_in_a_variable(tmp_path: Path):
     pools = Config({}, {"CALLBOARD_QUEUES": "a=3, b = 1: 4 c"}, tmp_path).pools
     assert [(pool.queues, pool.slots) for pool in pools] == [
-        ((QueueShare("a", 3), QueueShare("b")), 4), ((QueueShare("c"),), default_slots())]
+        ((QueueShare("a", 3), QueueShare("b")), 4), ((QueueShare("c"),), DEFAULT_SLOTS)]
 
 
 # Secrets in files -----------------------------------------------------------------------------------------------------
