@@ -11,7 +11,7 @@ has a cell for the names of its running steps.
 | 2 | | unused |
 | 3 | worker process | 1: it has read that it is given up |
 | 4 | worker process | index of the job that blocks the event loop of all; 0: none was found |
-| 5 | node | 1: it will look at the state bytes by itself; 2: and at the cells |
+| 5 | node | 1: it polls the state bytes; 2: and the cells |
 | 6 | node | the random number in the markers of its programs' output |
 | 7 | worker process | its CPU time before the running job, in ms |
 | 8 + 6 s | worker process | slot s: when its job started, in ns |
@@ -147,7 +147,7 @@ class SharedState:
         return set(self.words[FIRST_SLOT + BEGUN : FIRST_SLOT + SLOT_WORDS * slots : SLOT_WORDS].tolist())
 
 
-def let_go(place: int | str) -> None:
+def close_memory(place: int | str) -> None:
     """Close shared memory's descriptor, if it has one, once everyone has mapped it."""
     if isinstance(place, int):
         os.close(place)
@@ -158,14 +158,14 @@ class ProcessFiles(NamedTuple):
 
     Attributes:
         sock, memory, stdout, stderr: The node's ends.
-        child_fds: All that a forked worker process gets: socket, memory, stdout, stderr.
+        worker_fds: All that a forked worker process gets: socket, memory, stdout, stderr.
     """
 
     sock: socket.socket
     memory: SharedState
     stdout: int
     stderr: int
-    child_fds: tuple[int, ...] = ()
+    worker_fds: tuple[int, ...] = ()
 
 
 class Barrier:

@@ -14,7 +14,7 @@ from callboard.core.execution.stop_signal import stop_sign
 if TYPE_CHECKING:
     import asyncio
 
-_GLANCE_S: Final = 0.1
+_WINDOWS_POLL_S: Final = 0.1
 _POLL_S: Final = 0.25
 """The longest single wait. A time limit can be raised in a thread only between waits."""
 
@@ -55,7 +55,7 @@ class NodeStopSignal:
         if WINDOWS:  # its loop can't watch sockets
             end_s = math.inf if timeout_s is None else time.monotonic() + timeout_s
             while not (shown := self.seen(0.0)) and time.monotonic() < end_s:  # noqa: ASYNC110 - it is another process's
-                await asyncio.sleep(_GLANCE_S)
+                await asyncio.sleep(_WINDOWS_POLL_S)
             return shown
         loop = asyncio.get_running_loop()
         signalled: asyncio.Future[None] = loop.create_future()
@@ -71,8 +71,8 @@ class NodeStopSignal:
 
 def node_signal() -> NodeStopSignal | None:
     """Return the signal of this worker process's node; None where a test or a command like `replay` runs jobs."""
-    sign = stop_sign()
-    return sign if isinstance(sign, NodeStopSignal) and sign.in_worker_process else None
+    stop_signal = stop_sign()
+    return stop_signal if isinstance(stop_signal, NodeStopSignal) and stop_signal.in_worker_process else None
 
 
 def _resolve(shown: asyncio.Future[None]) -> None:

@@ -51,13 +51,13 @@ class ProcessState:
 
     Attributes:
         changes: Undo functions, by thread and changed setting. Usually empty.
-        lasts: A callback, called within a job, with a description of an irreversible change.
+        on_irreversible: A callback, called within a job, with a description of an irreversible change.
     """
 
     def __init__(self) -> None:
         """Start without wrapping any function."""
         self.changes: dict[tuple[int, object], Undo] = {}
-        self.lasts: Callable[[str], None] = lambda _: None
+        self.on_irreversible: Callable[[str], None] = lambda _: None
         self._is_watching = False
         self._modules = 0
         self._watched: set[str] = set()
@@ -115,7 +115,7 @@ class ProcessState:
                 if self._is_watching and key not in self.changes and not unless():
                     undo = before(*given)
                     if undo is None:
-                        self.lasts(f"what {module.__name__}.{name} changed")
+                        self.on_irreversible(f"what {module.__name__}.{name} changed")
                     self.changes[key] = undo or _nothing
             try:
                 return function(*args, **kwargs)
@@ -138,7 +138,7 @@ class ProcessState:
         self._is_watching = True
 
     def after_single_job(self) -> str:
-        """Undo the changes of a job that ran alone. Return any irreversible one that `lasts` did not report."""
+        """Undo the changes of a job that ran alone. Return any irreversible one that is not reported yet."""
         if self.changes or len(sys.modules) != self._modules:
             self.after_all()
         if sys.path is not self._path or self._path != self._path_then:

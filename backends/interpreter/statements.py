@@ -128,8 +128,8 @@ def _threads_of(token: Token, *, helpers: bool = True) -> dict[int, list[FrameTy
         stack = [one for one, _ in walk_stack(frame)]
         innermost = next((one for one in stack if function_of(one) in calls), None)  # a pool's thread is reused
         if innermost is not None:
-            about = innermost.f_locals[calls[function_of(innermost)]]
-            if about.token == token:
+            owner = innermost.f_locals[calls[function_of(innermost)]]
+            if owner.token == token:
                 found[ident] = stack
     return found
 

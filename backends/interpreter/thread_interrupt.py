@@ -39,8 +39,8 @@ class Target:
         self._lock = threading.Lock()
         self.thread = 0
         self._interrupted = False
-        self._nap = threading.Lock()  # released to end a sleep
-        self._nap.acquire()
+        self._sleep_lock = threading.Lock()  # released to end a sleep
+        self._sleep_lock.acquire()
 
     def arm(self, index: int) -> None:
         """Mark the start of a job's user code in this thread. TimeLimitExceeded may now be raised at any point.
@@ -76,21 +76,21 @@ class Target:
                 return False
             self._interrupted = True
             runs = bool(_set_async_exc(self.thread, ctypes.py_object(TimeLimitExceeded)))
-            if self._nap.locked():
-                self._nap.release()
+            if self._sleep_lock.locked():
+                self._sleep_lock.release()
             return runs
 
     def wake(self) -> None:
         """Wake a sleep, so that a pending exception is raised."""
         with self._lock:
-            if self._nap.locked():
-                self._nap.release()
+            if self._sleep_lock.locked():
+                self._sleep_lock.release()
 
     def sleep(self, duration_s: float) -> None:
         """Sleep interruptibly in the armed thread. A stale wake-up only costs one extra pass."""
         end_s = time.monotonic() + duration_s
         while (left_s := end_s - time.monotonic()) > 0:
-            self._nap.acquire(timeout=min(left_s, threading.TIMEOUT_MAX))
+            self._sleep_lock.acquire(timeout=min(left_s, threading.TIMEOUT_MAX))
 
 
 class _Sleep:

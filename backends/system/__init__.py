@@ -57,7 +57,7 @@ machine_memory: Final = _family.machine_memory
 # Processes ------------------------------------------------------------------------------------------------------------
 
 SOFT_SIGNAL: Final[int] = _own.SOFT_SIGNAL
-"""Interrupts a child's main thread: its job has overrun, or blocks the event loop of others."""
+"""Interrupts a worker process's main thread: its job has overrun, or blocks the event loop of others."""
 OWN_GROUP: Final = _family.OWN_GROUP
 """Arguments of Popen: Ctrl-C in the terminal does not reach the new process."""
 OWN_SESSION: Final = _family.OWN_SESSION

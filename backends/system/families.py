@@ -1,6 +1,6 @@
 """Spawned worker processes and their descendants ("families"): starting, limiting and killing them per platform.
 
-`Families` is a node's side, and makes a `Family` for each child. The two functions are the child's side.
+`Families` is a node's side, and makes a `Family` for each worker process. The two functions run in that process.
 """
 
 from __future__ import annotations

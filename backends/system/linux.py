@@ -47,7 +47,7 @@ boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, time.CLOCK_BO
 
 
 def _read(name: str) -> bytes:
-    with open(f"/proc/{name}", "rb") as file:  # noqa: PTH123 - pathlib would be loaded by every child for this alone
+    with open(f"/proc/{name}", "rb") as file:  # noqa: PTH123 - pathlib would be loaded by every worker process for this alone
         return file.read()
 
 
@@ -201,7 +201,7 @@ def true_path(path: str) -> str:
 
 
 def new_memory(size: int) -> int:
-    """Allocate memory to share with a child, and return the descriptor of its anonymous in-memory file."""
+    """Allocate memory to share with a worker process, and return the descriptor of its anonymous in-memory file."""
     fd = _memory_file("callboard-child")
     os.ftruncate(fd, size)
     return fd

@@ -79,7 +79,7 @@ def peer_uid(connection: socket.socket) -> int:
 
 
 def new_memory(size: int) -> int:
-    """Allocate memory to share with a child, and return the descriptor of its unlinked file."""
+    """Allocate memory to share with a worker process, and return the descriptor of its unlinked file."""
     fd = unnamed_file("callboard-child")
     os.ftruncate(fd, size)
     return fd

@@ -26,7 +26,7 @@ PARENT_POLL_S: Final = 1.0
 """The interval for checking that the parent is alive, if no descriptor signals its exit."""
 
 _FILES_ENOUGH: Final = (65_536, 10_240)
-"""Open-file limits to try: enough for 13,000 children, then the maximum of an older macOS.
+"""Open-file limits to try: enough for 13,000 worker processes, then the maximum of an older macOS.
 
 Some systems allow a billion, but old programs close every possible descriptor when they start.
 """
@@ -64,7 +64,7 @@ def outlast_console() -> Generator[None]:
 def raise_file_limit() -> int:
     """Raise this process's open-file limit once, and return the previous limit.
 
-    Children get the previous limit back, because jobs may call select(), which fails on descriptors from 1,024 on.
+    Worker processes get the previous limit, as jobs may call select(), which fails on descriptors from 1,024 on.
     """
     import resource  # noqa: PLC0415 - only needed for nodes
 

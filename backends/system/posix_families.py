@@ -23,7 +23,7 @@ _GUARD_END_S: Final = 10.0
 
 
 class Families:
-    """A node's process trees. A guard kills them if the node dies, which a child can't do while a job has the GIL."""
+    """A node's process trees. A guard kills them if the node dies, which they can't do while a job has the GIL."""
 
     def __init__(self) -> None:
         """Start with no processes."""
@@ -31,20 +31,20 @@ class Families:
         self._living: dict[int, str] = {}
 
     def start(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: int | str) -> Family:
-        """Run a module as a child, with pipes as its streams, and pass it a socket and memory. Raises OSError."""
-        raise_file_limit()  # macOS begins with 256, and a child takes five
+        """Run a module as a worker process, with piped streams, and pass it a socket and memory. Raises OSError."""
+        raise_file_limit()  # macOS begins with 256, and a worker process takes five
         if self._guard is None or self._guard.poll() is not None:
             self._start_guard()
         family = Family(module, environment, sock, int(memory))
         self._living[family.process.pid] = family.mark
-        self._tell(family.process.pid, family.mark)
+        self._send_to_guard(family.process.pid, family.mark)
         return family
 
     def forget(self, family: Family) -> None:
         """Stop tracking a tree that was cleaned up. Call this from the thread that starts them."""
         if self._living.get(family.process.pid) == family.mark:
             del self._living[family.process.pid]
-            self._tell(family.process.pid, "")
+            self._send_to_guard(family.process.pid, "")
 
     def close(self) -> None:
         """Stop the guard, which kills any remaining processes. Idempotent."""
@@ -62,19 +62,19 @@ class Families:
             [sys.executable, "-I", "-S", posix_guard.__file__], stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL, start_new_session=True, bufsize=0)
         for pid, mark in self._living.items():
-            self._tell(pid, mark)
+            self._send_to_guard(pid, mark)
 
-    def _tell(self, pid: int, mark: str) -> None:
+    def _send_to_guard(self, pid: int, mark: str) -> None:
         if self._guard is not None and self._guard.stdin is not None:
-            with suppress(BrokenPipeError):  # somebody has killed it: the next child gets a new one
+            with suppress(BrokenPipeError):  # somebody has killed it: the next worker process gets a new one
                 self._guard.stdin.write(f"{pid} {mark}\n".encode())
 
 
 class Family:
-    """One child, and all that it starts.
+    """One worker process, and all that it starts.
 
     Attributes:
-        inherited: The details that the child needs to attach to its socket and shared memory.
+        inherited: The details that the worker process needs to attach to its socket and shared memory.
     """
 
     def __init__(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: int) -> None:
@@ -90,32 +90,32 @@ class Family:
         del max_bytes
 
     def signal(self, number: int) -> bool:
-        """Signal only the child. Return True, as this platform has signals between processes."""
+        """Signal only the worker process. Return True, as this platform has signals between processes."""
         if self.process.returncode is None:
             with suppress(ProcessLookupError):
                 os.kill(self.process.pid, number)
         return True
 
     def kill(self) -> None:
-        """Kill the child. Its descendants die with it, or in `bury`."""
+        """Kill the worker process. Its descendants die with it, or in `kill_descendants`."""
         if self.process.returncode is None:  # else its pid may have been reused
             posix_guard.kill_group(self.process.pid)
 
-    def bury(self) -> list[str]:
-        """Kill the descendants of a child that just exited, in about 20 ms. Return warnings about survivors."""
+    def kill_descendants(self) -> list[str]:
+        """Kill the descendants of a process that just exited, in about 20 ms. Return warnings about survivors."""
         posix_guard.kill_group(self.process.pid)  # no other process gets its number while its group has members
         return posix_guard.kill_marked([self.mark])
 
 
 def take_socket(inherited: int | bytes) -> socket.socket:
-    """Open, in a child, the socket that its node passed to it."""
+    """Open, in a worker process, the socket that its node passed to it."""
     sock = socket.socket(fileno=int(inherited))
     sock.set_inheritable(False)
     return sock
 
 
 def end_own_family() -> NoReturn:
-    """Kill the calling child's process group after its node has gone. The guard finds processes that left it."""
+    """Kill the calling worker process's group after its node has gone. The guard finds processes that left it."""
     with suppress(OSError):
         os.killpg(os.getpid(), signal.SIGKILL)
     os._exit(0)

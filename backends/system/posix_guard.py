@@ -1,7 +1,7 @@
 """Killing of a node's worker process trees. Run as a program, it does so when the node exits for any reason.
 
-It is run by its path, and imports nothing of callboard. Each line of its standard input has a child's pid and mark, or
-only the pid once that child is cleaned up. The input ends when the node exits.
+It is run by its path, and imports nothing of callboard. Each line of its standard input has a worker process's pid
+and mark, or only the pid once that worker process is cleaned up. The input ends when the node exits.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
 MARK: Final = "CALLBOARD_CHILD"
-"""An environment variable set for each child. `ps` shows it for everything that the child forks or executes."""
+"""An environment variable set for each worker process. `ps` shows it for everything that it forks or executes."""
 _PS: Final = ("/bin/ps", "-AEww" if sys.platform == "darwin" else "axeww", "-o", "pid=,command=")
 _PS_S: Final = 5.0
 _SCANS_MAX: Final = 20
@@ -58,7 +58,7 @@ def kill_marked(marks: Collection[str]) -> list[str]:
 
 
 def main() -> None:
-    """Wait for the node to exit, and then kill its children's process trees."""
+    """Wait for the node to exit, and then kill its worker processes with their descendants."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):  # sent to all processes, they begin the node's stop
         signal.signal(number, signal.SIG_IGN)
     marks: dict[int, str] = {}
@@ -68,8 +68,8 @@ def main() -> None:
             marks[int(pid)] = mark
         else:
             marks.pop(int(pid), None)
-    for child in marks:
-        kill_group(child)
+    for group in marks:
+        kill_group(group)
     for left in kill_marked(marks.values()) if marks else ():
         sys.stderr.write(f"callboard: {left}\n")
 

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from callboard.backends.system.common import Source
 
 SOFT_SIGNAL: Final = signal.SIGBREAK
-"""No process sends it: a thread of the child raises it."""
+"""No process sends it: a thread of the worker process raises it."""
 OWN_GROUP: Final[dict[str, Any]] = {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP}
 OWN_SESSION: Final = OWN_GROUP
 DONT_WAIT: Final = 0
@@ -197,7 +197,7 @@ def locked_folder(folder: Path) -> Generator[None]:
 
 
 def new_memory(size: int) -> str:
-    """Return an unguessable name for memory to share with a child. The first mapping creates it."""
+    """Return an unguessable name for memory to share with a worker process. The first mapping creates it."""
     del size
     return f"callboard-{secrets.token_hex(16)}"
 

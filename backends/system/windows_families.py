@@ -42,7 +42,7 @@ class Families:
     """A node's process trees. They need no guard process."""
 
     def start(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: int | str) -> Family:
-        """Run a module as a child, with pipes as its streams, and pass it a socket and memory. Raises OSError."""
+        """Run a module as a worker process, with piped streams, and pass it a socket and memory. Raises OSError."""
         return Family(module, environment, sock, str(memory))
 
     def forget(self, family: Family) -> None:
@@ -54,14 +54,14 @@ class Families:
 
 
 class Family:
-    """One child, and all that it starts.
+    """One worker process, and all that it starts.
 
     Attributes:
-        inherited: The details that the child needs to attach to its socket and shared memory.
+        inherited: The details that the worker process needs to attach to its socket and shared memory.
     """
 
     def __init__(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: str) -> None:
-        """See `Families.start`. The child waits for its first input: it starts nothing before it is a member."""
+        """See `Families.start`. The process waits for its first input: it starts nothing before it is a member."""
         self._lock = threading.Lock()  # else `kill` could use a closed and reused handle
         python = real_python()
         of_venv = {} if python == sys.executable else {"__PYVENV_LAUNCHER__": sys.executable}  # as that python.exe does
@@ -76,7 +76,7 @@ class Family:
         except OSError:
             self.process.kill()
             self.process.communicate()
-            self.bury()
+            self.kill_descendants()
             raise
 
     def _join(self) -> None:
@@ -110,8 +110,8 @@ class Family:
             if self._job:
                 KERNEL.TerminateJobObject(self._job, 1)
 
-    def bury(self) -> list[str]:
-        """Kill the descendants of a child that has exited. None can survive, so there are no warnings."""
+    def kill_descendants(self) -> list[str]:
+        """Kill the descendants of a worker process that has exited. None can survive, so there are no warnings."""
         self.kill()
         with self._lock:
             job, self._job = self._job, ctypes.c_void_p()
@@ -120,12 +120,12 @@ class Family:
 
 
 def take_socket(inherited: int | bytes) -> socket.socket:
-    """Open, in a child, the socket that its node passed to it."""
+    """Open, in a worker process, the socket that its node passed to it."""
     sock = socket.fromshare(bytes(inherited))
     sock.set_inheritable(False)
     return sock
 
 
 def end_own_family() -> NoReturn:
-    """Exit a child whose node has gone. Its job object has ended with the node."""
+    """Exit a worker process whose node has gone. Its job object has ended with the node."""
     os._exit(0)

@@ -41,7 +41,7 @@ EVENTS_EVERY_S: Final = 1.0
 TRIES: Final = 3
 
 
-class _Asked:
+class _Request:
     """A request that waits for answers."""
 
     def __init__(self, targets: frozenset[str]) -> None:
@@ -79,7 +79,7 @@ class BroadcastClient:
         self._me = f"{CLIENT}{secrets.token_hex(8)}"
         self._changed = threading.Condition()
         self._sending = threading.Lock()
-        self._asked: dict[str, _Asked] = {}
+        self._asked: dict[str, _Request] = {}
         self._backend: ClusterBackend | None = None
         self._sender: Sender | None = None
         self._filter: BroadcastFilter | None = None
@@ -138,7 +138,7 @@ class BroadcastClient:
     def _ask(self, boot_ids: Sequence[str], target: str, message: Message, timeout_s: float) -> dict[str, Message]:
         body = encode_message(message)
         correlation = secrets.token_hex(8)
-        asked = _Asked(frozenset(boot_ids))
+        asked = _Request(frozenset(boot_ids))
         deadline_s = time.monotonic() + timeout_s
         with self._changed:
             self._asked[correlation] = asked
@@ -153,10 +153,10 @@ class BroadcastClient:
             with self._changed:
                 del self._asked[correlation]
 
-    def _send(self, kind: Kind, body: bytes, **about: Any) -> None:
+    def _send(self, kind: Kind, body: bytes, **fields: Any) -> None:
         with self._sending:
             backend, sender = self._open()
-            backend.broadcast(sender.seal(kind, body, self._clock.wall_s(), **about))
+            backend.broadcast(sender.seal(kind, body, self._clock.wall_s(), **fields))
 
     def _open(self) -> tuple[ClusterBackend, Sender]:
         """Open the backend if needed. Call with `_sending` held."""

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from callboard.core.ports.operators import ProgressCallback
     from callboard.core.records import ScheduleRow
 
-TELL_S: Final = 1.0
+NOTIFY_S: Final = 1.0
 """Timeout for notifying a node of an applied command."""
 _LOG: Final = logging.getLogger("callboard.orders")
 
@@ -72,19 +72,19 @@ class AdminCommands:
         answer = carry_out(store, command, on_progress, by=by, sleep=time.sleep)
         notified = False
         with suppress(QueueError):  # it is in force, and nodes find it in the store
-            notified = self._tell(store, _notification(command, by, answer.count))
+            notified = self._notify(store, _notification(command, by, answer.count))
         if not notified:
             _LOG.info("admin command: %s", order_event(command, by, answer.count))
         return answer
 
-    def _tell(self, store: JobStore, given: OrderGiven) -> bool:
+    def _notify(self, store: JobStore, given: OrderGiven) -> bool:
         """Ask one node, preferably the leader, to log the command and wake the others. Return False if none can."""
         live, near = live_nodes(store, self._broadcasts())
         reachable = [view for view in live if view.info.boot_id not in near.silent]
         for view in reachable:
             if view.info.boot_id in near.ours:
                 with suppress(QueueError):
-                    ask(view.info.socket, given, TELL_S)
+                    ask(view.info.socket, given, NOTIFY_S)
                     return True
         if live:
             self._broadcasts().nudge(given, reachable[0].info.boot_id if reachable else "")

@@ -57,11 +57,11 @@ class Discovery(NamedTuple):
 
     def reaches(self, view: SessionView) -> bool:
         """Return True if the node is reached by socket. Raises Unavailable if nothing may be sent to it."""
-        boot_id, about = view.info.boot_id, f"node {view.info.node}"
+        boot_id, subject = view.info.boot_id, f"node {view.info.node}"
         if boot_id in self.strangers:
-            raise Unavailable(f"{about} serves another store, of which this one is a copy, or the other way round")
+            raise Unavailable(f"{subject} serves another store, of which this one is a copy, or the other way round")
         if boot_id in self.silent:
-            raise Unavailable(f"{about} on {view.info.host} does not answer")
+            raise Unavailable(f"{subject} on {view.info.host} does not answer")
         return boot_id in self.ours
 
 

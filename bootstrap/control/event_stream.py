@@ -59,7 +59,7 @@ def kept(sessions: Sequence[SessionView], wanted: FollowEvents, connect: Callabl
     def read(view: SessionView) -> list[dict[str, Any]]:
         with closing(connect(view)) as source:
             sources.append(source)
-            return [line for came in source.follow(wanted) for line in lines_of(came, view.info.node)]
+            return [line for received in source.follow(wanted) for line in lines_of(received, view.info.node)]
 
     pool = ThreadPoolExecutor(len(sessions), "callboard-events")
     asked = {pool.submit(read, view): view.info.node for view in sessions}
@@ -88,19 +88,19 @@ def _by_time(lines: list[dict[str, Any]], last: int) -> list[dict[str, Any]]:
     return sorted(lines, key=lambda line: str(line.get("time", "")))[-last:] if last > 0 else []
 
 
-def lines_of(came: EventLine | KeptSent, node: str) -> list[dict[str, Any]]:
+def lines_of(received: EventLine | KeptSent, node: str) -> list[dict[str, Any]]:
     """Decode an event, preceded by a warning event if some were dropped. KeptSent gives an empty list."""
-    if isinstance(came, KeptSent):
+    if isinstance(received, KeptSent):
         return []
     try:
-        line: Any = json.loads(came.line)
+        line: Any = json.loads(received.line)
     except ValueError:
         line = None
     if not isinstance(line, dict):
         line = {"level": "error", "event": "control.unreadable", "actor": "control", "node": node}
     lost: dict[str, Any] = {"time": line.get("time", ""), "level": "warning", "event": "control.lines_lost",
-                            "actor": "control", "node": node, "lines": came.lost}
-    return [lost, line] if came.lost else [line]
+                            "actor": "control", "node": node, "lines": received.lost}
+    return [lost, line] if received.lost else [line]
 
 
 class Following:
@@ -126,12 +126,12 @@ class Following:
             self._poll()
             yield from self._first()
             while True:
-                yield from (line for _, line in self._come(RECHECK_S) if line is not None)
+                yield from (line for _, line in self._receive(RECHECK_S) if line is not None)
                 self._poll()
         finally:
             self.close()
 
-    def _come(self, for_s: float) -> Iterator[tuple[str, dict[str, Any] | None]]:
+    def _receive(self, for_s: float) -> Iterator[tuple[str, dict[str, Any] | None]]:
         end_s = time.monotonic() + for_s
         while (left_s := end_s - time.monotonic()) > 0:
             with suppress(queue.Empty):
@@ -142,8 +142,8 @@ class Following:
         lines: list[dict[str, Any]] = []
         since: list[dict[str, Any]] = []
         waited = dict(self._names)
-        came = self._come(KEPT_S)
-        while waited and (one := next(came, None)):
+        received = self._receive(KEPT_S)
+        while waited and (one := next(received, None)):
             boot_id, line = one
             if line is None:
                 waited.pop(boot_id, None)
@@ -187,10 +187,10 @@ class Following:
 
     def _read(self, boot_id: str, node: str, client: Source) -> None:
         try:
-            for came in client.follow(self._wanted):
-                for line in lines_of(came, node):
+            for received in client.follow(self._wanted):
+                for line in lines_of(received, node):
                     self._put(boot_id, line)
-                if isinstance(came, KeptSent):
+                if isinstance(received, KeptSent):
                     self._put(boot_id, None)
         except QueueError:  # the node was lost, or close() closed the connection
             pass

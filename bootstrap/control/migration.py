@@ -36,13 +36,14 @@ class Migrated(NamedTuple):
     report: Report | None
 
 
-def migrate_all(store: str, cluster: str | None, tell: Callable[[str], None], bar: Bar | None = None) -> list[Migrated]:
+def migrate_all(store: str, cluster: str | None, on_progress: Callable[[str], None],
+                bar: Bar | None = None) -> list[Migrated]:
     """Migrate the store and any separate cluster database, or create their tables.
 
     Args:
         store: The store's address.
         cluster: The cluster backend's address. etcd, Consul and ZooKeeper have nothing to migrate.
-        tell: Receives progress lines.
+        on_progress: Receives progress lines.
         bar: A progress bar to use instead while jobs are copied.
 
     Raises:
@@ -55,7 +56,7 @@ def migrate_all(store: str, cluster: str | None, tell: Callable[[str], None], ba
     with ExitStack() as stack:
         opened = {url: stack.enter_context(closing(old)) for url in urls if (old := _open(url)) is not None}
         stages = {url: old.stage() for url, old in opened.items()}
-        reports = dict(zip(opened, carry_over(list(opened.values()), tell, bar), strict=True))
+        reports = dict(zip(opened, carry_over(list(opened.values()), on_progress, bar), strict=True))
     done: list[Migrated] = []
     for url in urls:
         on_sql, stage = service_of(url, "store") != "redis", stages.get(url)

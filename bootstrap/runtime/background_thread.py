@@ -39,14 +39,14 @@ class BackgroundThread(Generic[T]):
         self._thread: threading.Thread | None = None
         self._finishing = False
         self._warned = False
-        self._saying: threading.Thread | None = None
+        self._warner: threading.Thread | None = None
 
     def put(self, item: T) -> None:
         """Queue an item without blocking."""
         with self._changed:
             if len(self._waiting) >= WAITING_MAX:
                 if not self._warned:
-                    self._saying = echo_aside(
+                    self._warner = echo_aside(
                         f"callboard: {len(self._waiting):,} {self._items}; more are left out meanwhile")
                 self._warned = True
                 return
@@ -60,11 +60,11 @@ class BackgroundThread(Generic[T]):
     def finish(self, timeout_s: float) -> None:
         """Wait up to `timeout_s` for pending items. The rest are still processed later. From `action`, do not wait."""
         with self._changed:
-            thread, saying = self._thread, self._saying
+            thread, warner = self._thread, self._warner
             self._finishing = thread is not None
             self._changed.notify_all()
         end_s = time.monotonic() + timeout_s
-        for one in (thread, saying):
+        for one in (thread, warner):
             if one is not None and thread is not threading.current_thread():
                 one.join(max(0.0, end_s - time.monotonic()))
 

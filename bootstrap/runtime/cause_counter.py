@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import QueueCounts
 
-_REST: Final = 3
+_PAUSE_FACTOR: Final = 3
 """The pause after each page, as a multiple of that page's duration: the leader's own work comes first."""
 _CLOSE_S: Final = 2.0
 
@@ -52,7 +52,7 @@ class CauseCounter:
                 known = read_counted(self._store)
             found, began_s = known, time.perf_counter()
             for so_far in count_on(self._store, known, sum(one.failed for one in counts), self._store.store_now_ms()):
-                if self._closed.wait(_REST * (time.perf_counter() - began_s)):
+                if self._closed.wait(_PAUSE_FACTOR * (time.perf_counter() - began_s)):
                     return
                 found, began_s = so_far, time.perf_counter()
             if found != known:

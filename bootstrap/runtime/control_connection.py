@@ -92,8 +92,8 @@ class Stream:
             elif self._parts:
                 self._parts = False
                 out += frame(KeptSent())
-            elif (came := self._follower.take()) is not None:
-                out += frame(event_line(*came))
+            elif (event := self._follower.take()) is not None:
+                out += frame(event_line(*event))
             elif self._follow:
                 break
             else:
@@ -122,7 +122,7 @@ class Connection:
         self.stream: Stream | None = None
         self.more = False
         self.closing = False
-        self.rested_s = now_s
+        self.idle_since_s = now_s
         self.deadline_s = now_s + FRAME_READ_S
 
     @property
@@ -189,7 +189,7 @@ class Connection:
             self.deadline_s = now_s + WRITE_S
         if self.out or self.pending:
             return True
-        self.rested_s = now_s
+        self.idle_since_s = now_s
         self.deadline_s = now_s + (FRAME_READ_S if len(self.buffer) else IDLE_S)
         return not self.closing
 

@@ -190,14 +190,14 @@ class ControlServer:
         try:
             while not self._closing:
                 self._turn(self._wait_s())
-            self._farewell()
+            self._flush_followers()
         except Exception as error:  # noqa: BLE001 - an internal bug: logged, and the node goes on without its socket
             self._emit("control.failed", error=f"the socket is no longer served: {type(error).__name__}: {error}"[:500])
         for connection in list(self._connections.values()):
             self._drop(connection)
         self._selector.close()
 
-    def _farewell(self) -> None:
+    def _flush_followers(self) -> None:
         """Give followers a moment to read the last events."""
         end_s = self._clock.boot_s() + CLOSE_S
         for connection in list(self._connections.values()):
@@ -324,12 +324,12 @@ class ControlServer:
             waiting = [connection for connection in self._connections.values() if connection.reading]
             if not waiting:
                 return False
-            oldest = min(waiting, key=lambda connection: connection.rested_s)
-            rested_s = oldest.rested_s
+            oldest = min(waiting, key=lambda connection: connection.idle_since_s)
+            idle_since_s = oldest.idle_since_s
             self._guarded(oldest, lambda c: self._ready(c, selectors.EVENT_READ))  # its request may just have come
             if len(self._connections) < CONNECTIONS_MAX:
                 return True
-            if oldest.reading and oldest.rested_s == rested_s:
+            if oldest.reading and oldest.idle_since_s == idle_since_s:
                 self._refuse("too slow, and other clients are waiting")
                 self._drop(oldest)
                 return True
@@ -417,7 +417,7 @@ class ControlServer:
             connection.stream = Stream(self._log, message, self._waker.notify)
             self._done(connection, connection.write(now_s))
         elif isinstance(message, OrderGiven):
-            self._order_given(message)
+            self._log_command(message)
             self._done(connection, connection.answer(Done(), now_s))
         elif isinstance(message, CLIENT_MESSAGES):
             beat = isinstance(message, AskStatus) and message.beat
@@ -429,25 +429,25 @@ class ControlServer:
         if not alive:
             self._drop(connection)
 
-    def _order_given(self, given: OrderGiven) -> None:
+    def _log_command(self, given: OrderGiven) -> None:
         """Log a command that a client has applied, and wake the actors concerned.
 
         Raises CodecError, InvalidArgument.
         """
-        order = order_of(given)
-        self._emit("control.command", **(event_fields(order) or {}))  # kept for programs that read this event
-        self._emit("order.given", **order_event(order, given.by, given.count))
-        if isinstance(order, RECONCILED):
+        command = order_of(given)
+        self._emit("control.command", **(event_fields(command) or {}))  # kept for programs that read this event
+        self._emit("order.given", **order_event(command, given.by, given.count))
+        if isinstance(command, RECONCILED):
             self._directory.tell(HEARTBEAT, BeatDue())
             self._directory.tell(CLUSTER, SendNudge())
-        elif isinstance(order, SetHours):  # the store's notification may come after the client's next push
+        elif isinstance(command, SetHours):  # the store's notification may come after the client's next push
             self._directory.tell(DISPATCHER, HoursDue())
-        elif isinstance(order, SetRetention):
+        elif isinstance(command, SetRetention):
             self._directory.tell(DISPATCHER, PruneDue())
 
     def _ask(self, connection: Connection, message: Message, now_s: float, actor: str) -> None:
-        if (about := event_fields(message)) is not None:
-            self._emit("control.command", **about)
+        if (fields := event_fields(message)) is not None:
+            self._emit("control.command", **fields)
         number = connection.number
 
         def answered(answer: object) -> None:

@@ -40,19 +40,19 @@ class _Ended(NamedTuple):
     code: int
 
 
-class _Asked(NamedTuple):
+class _Signalled(NamedTuple):
     """A notice that a signal has arrived."""
 
     number: int
 
 
-class _Blind(NamedTuple):
+class _WatchFailed(NamedTuple):
     """A notice that the file watcher has failed."""
 
     error: Exception
 
 
-_Event = _Changed | _Ended | _Asked | _Blind
+_Event = _Changed | _Ended | _Signalled | _WatchFailed
 
 
 def folders_of(app: Iterable[str]) -> tuple[Path, ...]:
@@ -92,10 +92,10 @@ def serve_reloading(args: Sequence[str], folders: Sequence[Path], echo: Callable
     """
     starts = command or [sys.executable, "-m", "callboard.runtime.watched", *args]
     events: SimpleQueue[_Event] = SimpleQueue()
-    with _watching(folders, events), handle_stop_signals(lambda number, _: events.put(_Asked(number))):
+    with _watching(folders, events), handle_stop_signals(lambda number, _: events.put(_Signalled(number))):
         while True:
             code, cause = _until_end(_start(starts, events), events, echo)
-            if isinstance(cause, _Asked) or (cause is None and code == 0):
+            if isinstance(cause, _Signalled) or (cause is None and code == 0):
                 return code
             if cause is None:
                 echo("The node has ended. It starts again when a file changes.")
@@ -118,16 +118,16 @@ def _forget_compiled(paths: Iterable[str], echo: Callable[[str], None]) -> None:
 
 
 def _until_end(node: subprocess.Popen[bytes], events: SimpleQueue[_Event],
-               echo: Callable[[str], None]) -> tuple[int, _Changed | _Asked | None]:
+               echo: Callable[[str], None]) -> tuple[int, _Changed | _Signalled | None]:
     """Wait for the node to exit. Return its exit code and the cause, which is None if it exited by itself."""
-    cause: _Changed | _Asked | None = None
+    cause: _Changed | _Signalled | None = None
     while True:
         match _next(events):
             case _Ended(code):
                 if node.stdin is not None:
                     node.stdin.close()
                 return code, cause
-            case _Asked(number) as cause:
+            case _Signalled(number) as cause:
                 _signal(node, number)
             case _Changed() as change if cause is None:
                 echo(f"{change.names} changed: the node stops and starts again")
@@ -138,13 +138,13 @@ def _until_end(node: subprocess.Popen[bytes], events: SimpleQueue[_Event],
                     cause = _Changed(cause.paths | paths)
 
 
-def _next(events: SimpleQueue[_Event]) -> _Changed | _Ended | _Asked:
+def _next(events: SimpleQueue[_Event]) -> _Changed | _Ended | _Signalled:
     """Wait for the next notice. Raises Unavailable if the watcher has failed."""
     found: _Event | None = None
     while found is None:
         with suppress(Empty):
             found = events.get(timeout=WAIT_MAX_S)
-    if isinstance(found, _Blind):  # a node that runs ends with this process
+    if isinstance(found, _WatchFailed):  # a node that runs ends with this process
         raise Unavailable(f"changed files can't be noticed: {found.error}", cause=found.error) from found.error
     return found
 
@@ -178,7 +178,7 @@ def _watching(folders: Sequence[Path], events: SimpleQueue[_Event]) -> Generator
                                             raise_interrupt=False, ignore_permission_denied=True):
                 events.put(_Changed(frozenset(path for _, path in changes)))
         except Exception as error:  # noqa: BLE001 - the watcher's own or the system's; the main thread reports it
-            events.put(_Blind(error))
+            events.put(_WatchFailed(error))
 
     watcher = threading.Thread(target=watch, name="callboard-watch", daemon=True)
     watcher.start()

@@ -28,7 +28,7 @@ class StoreReading(Generic[T]):
         self._lock = threading.Lock()
         self._last: Future[T] | None = None
         self._until_s = 0.0
-        self._away = False
+        self._is_down = False
 
     def get(self) -> T | None:
         """Return the read's result, or None if the store fails or times out. Each outage is logged once."""
@@ -39,14 +39,14 @@ class StoreReading(Generic[T]):
                 self._last, self._until_s = begun, time.monotonic() + STORE_S
             reading, until_s = self._last, self._until_s
         if not wait([reading], max(0.0, until_s - time.monotonic())).done:
-            self._tell(f"it has not answered within {STORE_S:g} s")
+            self._log_outage(f"it has not answered within {STORE_S:g} s")
             return None
         try:
             found = reading.result()
         except QueueError as error:
-            self._tell(error.message)
+            self._log_outage(error.message)
             return None
-        self._away = False
+        self._is_down = False
         return found
 
     def _run(self, reading: Future[T]) -> None:
@@ -55,7 +55,7 @@ class StoreReading(Generic[T]):
         except Exception as error:  # noqa: BLE001 - re-raised in the waiting thread
             reading.set_exception(error)
 
-    def _tell(self, why: str) -> None:
-        if not self._away:
-            self._away = True
+    def _log_outage(self, why: str) -> None:
+        if not self._is_down:
+            self._is_down = True
             _LOG.warning("/metrics omits the store's metrics until it answers again: %s", why)

@@ -1,6 +1,6 @@
 """Translation of an execution's end, as the executor saw it, into an outcome for the store.
 
-A job is charged an attempt for its own failures: an exception, a timeout, or the death of a child that ran nothing
+A job is charged an attempt for its own failures: an exception, a timeout, or the death of a process that ran nothing
 else. It is charged a loss for outside causes. An interruption by its node's shutdown is always free, since the job is
 not at fault; the error `Interrupted` stays in its history.
 

@@ -33,7 +33,7 @@ class Need(IntEnum):
 
     ROOM = 0  # it may wait behind others
     SLOT = 1  # it starts at once, and nothing waits behind it
-    CHILD = 2  # it runs alone in its worker process
+    PROCESS = 2  # it runs alone in its worker process
 
 
 class ProcessLoad(NamedTuple):
@@ -65,7 +65,7 @@ def place(
     placed: list[tuple[int, int]] = []
     for expected_s, need, jobs in pending:
         if jobs == 1:
-            given = loads.give_process() if need is Need.CHILD else loads.give(expected_s, need, 1)
+            given = loads.give_process() if need is Need.PROCESS else loads.give(expected_s, need, 1)
             if given is None:
                 break
             placed.append(given)

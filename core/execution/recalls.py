@@ -97,7 +97,7 @@ def purge(store: JobStore, queue: str, tenant: str | None, on_progress: Progress
 def recall_stopped(store: JobStore, key: str, sleep: Sleep | None) -> Recalled:
     """Have nodes return the unstarted jobs of a key or key prefix that was just stopped. For `sleep`, see `purge`."""
     covers = KeyStop(key).covers
-    jobs = _records(store, _admitted(store, lambda about: any(map(covers, about.keys))))
+    jobs = _records(store, _admitted(store, lambda spec: any(map(covers, spec.keys))))
     return _Recall(store, purges=False).run(jobs, sleep)
 
 

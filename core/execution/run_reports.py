@@ -177,7 +177,7 @@ class RunLog:
         return self.is_urgent(now_s) or (self._has_changed and now_s >= self._reported_s + INTERVAL_S)
 
     def is_urgent(self, now_s: float) -> bool:
-        """Return whether the leader should hear at once of a failure or a recovery."""
+        """Return whether the leader should learn at once of a failure or a recovery."""
         return self._is_urgent and now_s >= self._paced_s
 
     def report(self, pool: PoolId, now_s: float) -> Change:

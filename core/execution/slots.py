@@ -34,7 +34,7 @@ def order_for(desired: Sequence[Desired], queues: Collection[str], node: str) ->
         queues: The pool's queues.
         node: The node's name.
     """
-    return next((order for order in reversed(desired) if order.queue in queues and order.node in {"*", node}), None)
+    return next((one for one in reversed(desired) if one.queue in queues and one.node in {"*", node}), None)
 
 
 def shares(total: int, nodes: Iterable[str]) -> dict[str, int]:
@@ -95,11 +95,11 @@ class Slots(KvStore, Protocol):
 
     def set_desired(self, desired: Desired) -> None:
         """Override a queue's slots on one node, or on all ("*"), which replaces its per-node overrides."""
-        _order(self, *desired)
+        _set_override(self, *desired)
 
     def lift_desired(self, queue: str, node: str) -> None:
         """Remove a queue's override on one node, or all its overrides ("*"). Nodes' own settings then apply."""
-        _order(self, queue, node, None)
+        _set_override(self, queue, node, None)
 
     def desired(self) -> tuple[Desired, ...]:
         """Return the current overrides, newest last. Unreadable ones don't apply, and their nodes log that."""
@@ -107,16 +107,16 @@ class Slots(KvStore, Protocol):
         return overrides_of((entry.id, entry.data) for entry in found).desired
 
 
-def _order(store: KvStore, queue: str, node: str, slots: int | None) -> None:
+def _set_override(store: KvStore, queue: str, node: str, slots: int | None) -> None:
     def decide(found: Found) -> tuple[Change, None]:
         guard, entries = found.entries
-        writes = _ordered(entries, queue, node, slots)
+        writes = _override_writes(entries, queue, node, slots)
         return Change((*writes, move_guard(DESIRED)), (hold_guard(DESIRED, guard),), notify=("nodes",)), None
 
     decide_and_write(store, [ask_guard(DESIRED), InList(DESIRED)], decide, "the slot overrides")
 
 
-def _ordered(entries: Sequence[KvEntry], queue: str, node: str, slots: int | None) -> list[Put | Drop]:
+def _override_writes(entries: Sequence[KvEntry], queue: str, node: str, slots: int | None) -> list[Put | Drop]:
     """Return the writes that set an override or, for None, remove it. The node's entry is replaced if unreadable."""
     before: dict[str, Rows] = {}
     for entry in entries:
@@ -140,13 +140,13 @@ def _put(node: str, rows: Rows) -> Put:
 def _rows(data: bytes) -> Rows:
     """Decode an entry's overrides. Raises CodecError."""
     match decode(data, array_max=FRAME_MAX_BYTES):
-        case [list() as rows, *_] if all(map(_is_order, cast("list[object]", rows))):
+        case [list() as rows, *_] if all(map(_is_override, cast("list[object]", rows))):
             return cast("Rows", rows)
         case _:
             raise CodecError("not a list of overrides")
 
 
-def _is_order(row: object) -> bool:
+def _is_override(row: object) -> bool:
     match row:
         case [int(), str(), int(), *_]:
             return True

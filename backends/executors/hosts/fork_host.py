@@ -54,13 +54,13 @@ _EFFECT_OF_THREADS: Final = {
 _STOP_S: Final = 10.0
 _STOP_IMPORT_S: Final = 1.0
 _SEND_TIMEVAL: Final = struct.pack("@ll", 2, 0)  # two seconds
-_ASKED_MAX: Final = 100
+_PENDING_MAX: Final = 100
 """The most unanswered forks, and kills. About 280 messages fill the socket in each direction."""
 _POLL_S: Final = 0.01
 _BACKOFF_S: Final = (0.1, 10.0)
-REST_S: Final = (1.0, 60.0)
+UNLOAD_AFTER_S: Final = (1.0, 60.0)
 """Seconds for which an only process must be healthy before the fork server is unloaded: the first, later ones."""
-_SPARE: Final = 200
+_SPARE_FDS: Final = 200
 """File descriptors held in reserve: the store and the cluster need some, and each starting worker process one more."""
 _ORPHANS_POLL_S: Final = 10.0
 
@@ -98,16 +98,16 @@ class ForkHost(HostBase):
     def __init__(self, app: tuple[str, ...], kind: Kind, options: ExecutorOptions, clock: Clock) -> None:
         """Create the host without starting anything. Raises UnknownOption for an unknown kind."""
         super().__init__(app, kind, options, clock)
-        self._warm = False  # there is a fork server that has imported the app
-        self._resting: dict[int, Guard] = {}
-        self._rests = False  # the fork server is unloaded, and none is needed
-        self._may_rest = False
-        self._well_since_s = 0.0
+        self._is_ready = False  # there is a fork server that has imported the app
+        self._guards: dict[int, Guard] = {}
+        self._is_unloaded = False  # the fork server is unloaded, and none is needed
+        self._may_unload = False
+        self._healthy_since_s = 0.0
         self._replaced = False
-        self._sign = NodeStopSignal()
+        self._stop_signal = NodeStopSignal()
         self._links: dict[int, tuple[ProcessOwner, ProcessLink]] = {}
-        self._asked: set[int] = set()
-        self._doomed: deque[ProcessLink] = deque()
+        self._forking: set[int] = set()
+        self._to_kill: deque[ProcessLink] = deque()
         self._dying: set[int] = set()
         self._process: subprocess.Popen[bytes] | None = None
         self._channel: FdChannel | None = None
@@ -125,10 +125,10 @@ class ForkHost(HostBase):
         process = self._process
         self.io_loop.call(self._send_stop)
         if process is not None:
-            if not self._warm:
+            if not self._is_ready:
                 process.terminate()  # it is still importing the app, and reads no commands
-            _wait_or_kill(process, _STOP_S if self._warm else _STOP_IMPORT_S)
-        guards = list(self._resting.values())
+            _wait_or_kill(process, _STOP_S if self._is_ready else _STOP_IMPORT_S)
+        guards = list(self._guards.values())
         for guard in guards:
             guard.wait()
         self.io_loop.stop()
@@ -138,14 +138,14 @@ class ForkHost(HostBase):
             output.close()
         if self._channel is not None:
             self._channel.sock.close()
-        self._sign.close()
+        self._stop_signal.close()
 
     # For pools --------------------------------------------------------------------------------------------------------
 
     @property
     def may_fork(self) -> bool:
         """True if another worker process may be requested. Kills go first. Pools are tended again when this changes."""
-        return self._warm and not self._doomed and len(self._asked) < _ASKED_MAX
+        return self._is_ready and not self._to_kill and len(self._forking) < _PENDING_MAX
 
     def new_link(self, owner: ProcessOwner, slots: int) -> ProcessLink:
         """Return a link to a worker process that is still to be forked. Raises OSError."""
@@ -153,40 +153,40 @@ class ForkHost(HostBase):
         self._links[link.ident] = (owner, link)
         return link
 
-    def show_stopping(self) -> None:
+    def signal_stopping(self) -> None:
         """Let all jobs see that the node is stopping."""
-        self._sign.show()
+        self._stop_signal.show()
 
     def fork(self, link: ProcessLink, settings: ProcessSettings) -> None:
         """Ask the fork server to fork a worker process. Runs in the I/O thread."""
-        self._asked.add(link.ident)
+        self._forking.add(link.ident)
         wanted = sum(pool.processes.wanted for pool in self._pools)
-        self._send(ToForkServer.FORK, link.ident, list(settings), wanted, fds=(*link.child_fds, self._sign.fd))
-        link.close_child_fds()
+        self._send(ToForkServer.FORK, link.ident, list(settings), wanted, fds=(*link.worker_fds, self._stop_signal.fd))
+        link.close_worker_fds()
 
     def kill(self, link: ProcessLink) -> None:
         """Kill a worker process and its descendants. Runs in the I/O thread."""
-        if link.ident in self._resting:
-            self._resting[link.ident].signal(signal.SIGKILL)
+        if link.ident in self._guards:
+            self._guards[link.ident].signal(signal.SIGKILL)
             return
-        self._doomed.append(link)
+        self._to_kill.append(link)
         self._kill_next()
 
     def _kill_next(self) -> None:
-        if not self._doomed:
+        if not self._to_kill:
             return
-        while self._doomed and len(self._dying) < _ASKED_MAX:
-            link = self._doomed.popleft()
+        while self._to_kill and len(self._dying) < _PENDING_MAX:
+            link = self._to_kill.popleft()
             if not link.dead:
                 self._dying.add(link.ident)
                 self._send(ToForkServer.KILL, link.pid)
-        if not self._doomed:
+        if not self._to_kill:
             self.io_loop.call(self._tend)
 
     def signal(self, link: ProcessLink, number: int) -> None:
         """Signal only the worker process itself. Runs in the I/O thread."""
-        if link.ident in self._resting:
-            self._resting[link.ident].signal(number)
+        if link.ident in self._guards:
+            self._guards[link.ident].signal(number)
             return
         self._send(ToForkServer.SIGNAL, link.pid, number)
 
@@ -196,7 +196,7 @@ class ForkHost(HostBase):
         try:
             self._channel.send(*parts, fds=fds)
         except OSError:
-            self._down()
+            self._server_died()
 
     # The fork server --------------------------------------------------------------------------------------------------
 
@@ -226,9 +226,9 @@ class ForkHost(HostBase):
 
     def _time_out(self, channel: FdChannel) -> None:
         """Replace a restarted fork server that is still importing the app."""
-        if channel is self._channel and not self._warm:
+        if channel is self._channel and not self._is_ready:
             self._failed(self.options.too_slow)
-            self._down()
+            self._server_died()
 
     def _log_output(self, lines: list[str], _dropped: int) -> None:
         """Log the fork server's output and keep its tail, which may be the only explanation of a failed import."""
@@ -241,15 +241,15 @@ class ForkHost(HostBase):
             return
         frames = self._channel.arrived()
         if frames is None:
-            self._down()
+            self._server_died()
             return
         for message in frames:
-            self._obey(message)
+            self._handle(message)
 
-    def _obey(self, message: list[Any]) -> None:
+    def _handle(self, message: list[Any]) -> None:
         match message:
-            case [FromForkServer.READY, specs, str(method), threads, bool(may_rest)]:
-                self._may_rest = may_rest and self.kind != "process" and self.options.recycle_jobs is None
+            case [FromForkServer.READY, specs, str(method), threads, bool(may_unload)]:
+                self._may_unload = may_unload and self.kind != "process" and self.options.recycle_jobs is None
                 self._ready(specs, method, threads)
             case [FromForkServer.FAILED, [str(kind), str(text), str(traceback)]]:
                 self._failed(why_not_imported(kind, text, traceback), kind)
@@ -264,18 +264,18 @@ class ForkHost(HostBase):
             case [FromForkServer.EXITED, int(ident), int(_), int(status)]:
                 self._exited(ident, status)
             case _:
-                self._down()
+                self._server_died()
 
     def _ready(self, specs: Any, method: str, threads: list[str]) -> None:
         try:
             self._specs = msgspec.convert(specs, tuple[JobSpec, ...])
         except msgspec.ValidationError as error:
             self._failed(f"its job definitions can't be read: {error}")
-            self._down()
+            self._server_died()
             return
         self._pause_s = 0.0
         self.start_error = ""
-        self.up = self._warm = True
+        self.up = self._is_ready = True
         self._imported.set()
         self._log_event("template.started", start_method=method)
         if threads:
@@ -285,9 +285,9 @@ class ForkHost(HostBase):
 
     def _answered(self, ident: int) -> None:
         """Record that a fork request has succeeded or failed."""
-        if ident in self._asked:
-            self._asked.remove(ident)
-            if not self._asked:
+        if ident in self._forking:
+            self._forking.remove(ident)
+            if not self._forking:
                 self.io_loop.call(self._tend)
 
     def _failed(self, why: str, kind: str = "", *, crowded: bool = False) -> None:
@@ -316,12 +316,12 @@ class ForkHost(HostBase):
         self._dying.discard(ident)
         self._kill_next()
 
-    def _down(self) -> None:
+    def _server_died(self) -> None:
         """Handle the fork server's death. Its worker processes are dead too, or are about to be."""
         channel, self._channel = self._channel, None
         if channel is None or self._process is None:
             return
-        was_warm, self._warm = self._warm, False
+        was_ready, self._is_ready = self._is_ready, False
         self.up = False
         self.io_loop.watch(channel.sock.fileno(), None)
         channel.sock.close()
@@ -330,13 +330,13 @@ class ForkHost(HostBase):
         for output in self._outputs:
             output.close()
         self._outputs = []
-        if not (was_warm or self._why):
+        if not (was_ready or self._why):
             self._failed(f"its process ended with status {status}\n" + "\n".join(self._tail))
         if self._stopping:
             return
         self._launch_again(status)
         for ident, (_, link) in list(self._links.items()):
-            if ident not in self._resting:
+            if ident not in self._guards:
                 self._orphaned(ident, link)
 
     def _launch_again(self, status: int = 0) -> None:
@@ -369,31 +369,32 @@ class ForkHost(HostBase):
 
     def _send_stop(self) -> None:
         self._send(ToForkServer.STOP)
-        for guard in self._resting.values():
+        for guard in self._guards.values():
             guard.stop()
 
     # Unloading an idle fork server ------------------------------------------------------------------------------------
 
-    def _rest(self) -> None:
+    def _release_unused(self) -> None:
         """Unload the fork server once its only worker process has been healthy for a while. It becomes the guard."""
         now_s = self.clock.boot_s()
         link = self._only_process()
         if link is None:
-            self._well_since_s = now_s
-        if link is None or now_s - self._well_since_s < REST_S[self._replaced]:
+            self._healthy_since_s = now_s
+        if link is None or now_s - self._healthy_since_s < UNLOAD_AFTER_S[self._replaced]:
             return
-        self._send(ToForkServer.REST)
+        self._send(ToForkServer.GUARD)
         if self._process is None or self._channel is None:
             return
         guard = Guard(self._process, self._channel, self._outputs, link, self.io_loop, self.clock)
         self._process, self._channel, self._outputs = None, None, []
-        self._warm, self._rests = False, True
-        self._resting[link.ident] = guard
+        self._is_ready, self._is_unloaded = False, True
+        self._guards[link.ident] = guard
         guard.watch(lambda status: self._exited(link.ident, status), lambda status: self._unguarded(link, status))
 
     def _only_process(self) -> ProcessLink | None:
         """Return the only worker process, if it is working and no more are wanted."""
-        if not (self._may_rest and self._warm and len(self._links) == 1) or self._asked or self._doomed or self._dying:
+        is_busy = self._forking or self._to_kill or self._dying
+        if is_busy or not (self._may_unload and self._is_ready and len(self._links) == 1):
             return None
         ((_, link),) = self._links.values()
         if sum(pool.processes.wanted for pool in self._pools) != 1 or link.pidfd < 0:
@@ -402,13 +403,13 @@ class ForkHost(HostBase):
 
     def wake(self) -> None:
         """Start a new fork server if the last was unloaded. Pools keep requesting jobs, which wait for the import."""
-        if self._rests:
-            self._rests, self._replaced = False, True
+        if self._is_unloaded:
+            self._is_unloaded, self._replaced = False, True
             self._launch()
 
     def _unguarded(self, link: ProcessLink, status: int) -> None:
         """Handle a guard's exit, which follows its worker process's unless the guard was killed."""
-        del self._resting[link.ident]
+        del self._guards[link.ident]
         if link.ident in self._links:
             self._log_event("template.died", status=status)
             self._orphaned(link.ident, link)
@@ -427,17 +428,17 @@ def _wait_or_kill(process: subprocess.Popen[bytes], timeout_s: float) -> None:
 def open_files() -> ProcessFiles:
     """Open a worker process's socket, shared memory and pipes. On OSError, nothing is left open."""
     with ExitStack() as opened:
-        sock, child_sock = [opened.enter_context(end) for end in socket.socketpair()]
-        child_memory = new_memory(MEMORY_BYTES)
-        opened.callback(os.close, child_memory)
-        memory = opened.enter_context(closing(SharedState(child_memory)))
-        stdout, child_stdout = open_pipe(opened)
-        stderr, child_stderr = open_pipe(opened)
-        child_fds = (child_sock.fileno(), child_memory, child_stdout, child_stderr)
-        _check_room(max(child_fds))
+        sock, its_sock = [opened.enter_context(end) for end in socket.socketpair()]
+        its_memory = new_memory(MEMORY_BYTES)
+        opened.callback(os.close, its_memory)
+        memory = opened.enter_context(closing(SharedState(its_memory)))
+        stdout, its_stdout = open_pipe(opened)
+        stderr, its_stderr = open_pipe(opened)
+        worker_fds = (its_sock.fileno(), its_memory, its_stdout, its_stderr)
+        _check_room(max(worker_fds))
         opened.pop_all()
-    child_sock.detach()  # the link closes it with the other descriptors
-    return ProcessFiles(sock, memory, stdout, stderr, child_fds)
+    its_sock.detach()  # the link closes it with the other descriptors
+    return ProcessFiles(sock, memory, stdout, stderr, worker_fds)
 
 
 def open_pipe(opened: ExitStack) -> tuple[int, int]:
@@ -451,7 +452,7 @@ def open_pipe(opened: ExitStack) -> tuple[int, int]:
 def _check_room(fd: int) -> None:
     """Raise OSError if a new descriptor is near the limit. The system always gives the lowest free number."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if limit != resource.RLIM_INFINITY and fd >= limit - min(_SPARE, limit // 4):
+    if limit != resource.RLIM_INFINITY and fd >= limit - min(_SPARE_FDS, limit // 4):
         raise OSError(errno.EMFILE, f"this process may open {limit:,} files (ulimit -n), and needs five per worker")
 
 
@@ -501,7 +502,7 @@ class Guard:
         guard = self._process.pid
         try:
             alone = len(Path(f"/proc/{guard}/task/{guard}/children").read_bytes().split()) <= 1
-        except OSError:  # this kernel does not list worker processes
+        except OSError:  # this kernel does not list children
             alone = False
         if alone:
             self._next_check = self._io_loop.later(self._clock.boot_s() + _ORPHANS_POLL_S, self._check_orphans)

@@ -21,7 +21,7 @@ from typing import Any, Final, NoReturn
 from callboard.backends.executors.hosts import guard, linux
 from callboard.backends.executors.hosts.fd_channel import FdChannel
 from callboard.backends.executors.hosts.fork_safety import unsafe_threads
-from callboard.backends.executors.hosts.forked import run_child
+from callboard.backends.executors.hosts.forked import run_worker_process
 from callboard.backends.executors.hosts.lifecycle_hooks import flush_logs, forget_exit_handlers
 from callboard.backends.executors.hosts.preparation import AppSource, prepare_app
 from callboard.backends.executors.ports import providers
@@ -29,7 +29,7 @@ from callboard.backends.executors.runs.job_runner import describe
 from callboard.backends.executors.wire import FrameReader, FromForkServer, ToForkServer, frame
 from callboard.backends.executors.worker_process.base import ProcessSettings
 from callboard.backends.executors.worker_process.main import process_class
-from callboard.backends.executors.worker_process.output import Output, break_down
+from callboard.backends.executors.worker_process.output import Output, exit_on_bug
 from callboard.backends.interpreter.bytecode import names_in
 from callboard.backends.interpreter.inherited_connections import Inherited
 from callboard.backends.system import new_memory
@@ -39,10 +39,10 @@ from callboard.core.errors import in_words
 from callboard.core.registry import registry
 from callboard.core.storage.ids import EVENT_NAME
 
-CHILD_FDS: Final = 5
+WORKER_FDS: Final = 5
 _FEW_PROCESSES: Final = 10
 _DURABLE_NAMES: Final = frozenset({"current_job", "step", "astep", "push", "apush"})
-_ROOM: Final = -1 << 31
+_STATUS_PLACEHOLDER: Final = -1 << 31
 """A placeholder that takes the full four bytes of an integer in a frame."""
 
 
@@ -54,7 +54,7 @@ class ForkServer:
         self._channel = FdChannel(sock)
         self._output = output
         self._processes: dict[int, int] = {}
-        self._untouchable: set[int] = set()
+        self._unkillable: set[int] = set()
         self._selector = selectors.DefaultSelector()
         self._wake_r, self._wake_w = os.pipe()
         self._stopping = False
@@ -88,8 +88,8 @@ class ForkServer:
         gc.freeze()
         gc.enable()
         has_programs = bool(linux.processes(os.getpid()))
-        may_rest = not (self._spawn or threads or hooks.node_start or has_programs)
-        ready = [app.specs, "spawn" if self._spawn else "fork", threads, may_rest]
+        may_unload = not (self._spawn or threads or hooks.node_start or has_programs)
+        ready = [app.specs, "spawn" if self._spawn else "fork", threads, may_unload]
         if self._spawn and not (has_programs or self._early or _hooks_may_serve()):
             self._unload(command, ready)
         self._channel.send(FromForkServer.READY, *ready)
@@ -128,7 +128,7 @@ class ForkServer:
         self._selector.register(self._wake_r, selectors.EVENT_READ)
         try:
             for message in self._early:
-                self._obey(message)
+                self._handle(message)
             while not self._stopping:
                 for key, _ in self._selector.select():
                     if key.fileobj is self._channel.sock:
@@ -149,9 +149,9 @@ class ForkServer:
             self._stopping = True
             return
         for message in frames:
-            self._obey(message)
+            self._handle(message)
 
-    def _obey(self, message: list[Any]) -> None:
+    def _handle(self, message: list[Any]) -> None:
         match message:
             case [ToForkServer.FORK, int(ident), settings, int(wanted)]:
                 self._preload(wanted)
@@ -162,9 +162,9 @@ class ForkServer:
             case [ToForkServer.SIGNAL, int(pid), int(number)]:
                 if pid in self._processes:
                     os.kill(pid, number)
-            case [ToForkServer.REST] if self._processes:
-                self._rest()
-            case _:  # STOP, or REST when its worker process has just died, which was reported
+            case [ToForkServer.GUARD] if self._processes:
+                self._become_guard()
+            case _:  # STOP, or GUARD when its worker process has just died, which was reported
                 self._stopping = True
 
     def _preload(self, processes: int) -> None:
@@ -175,25 +175,25 @@ class ForkServer:
             gc.freeze()
 
     def _fork(self, ident: int, settings: Any) -> None:
-        fds = [self._channel.fds.popleft() for _ in range(CHILD_FDS)]
+        fds = [self._channel.fds.popleft() for _ in range(WORKER_FDS)]
         try:
             pid = self._spawned(ident, settings, fds) if self._spawn else self._forked(ident, settings, fds)
         except OSError as error:
-            self._tell(FromForkServer.NOT_FORKED, ident, in_words(error))
+            self._send(FromForkServer.NOT_FORKED, ident, in_words(error))
         else:
             self._processes[pid] = ident
-            self._tell_forked(ident, pid)
+            self._report_forked(ident, pid)
         finally:
             for fd in fds:
                 os.close(fd)
 
-    def _tell_forked(self, ident: int, pid: int) -> None:
+    def _report_forked(self, ident: int, pid: int) -> None:
         try:
             pidfd = open_pidfd(pid)
         except OSError:  # before Linux 5.3
-            self._tell(FromForkServer.FORKED, ident, pid, 0)
+            self._send(FromForkServer.FORKED, ident, pid, 0)
             return
-        self._tell(FromForkServer.FORKED, ident, pid, 1, fds=(pidfd,))
+        self._send(FromForkServer.FORKED, ident, pid, 1, fds=(pidfd,))
         os.close(pidfd)
 
     def _forked(self, ident: int, settings: list[Any], fds: list[int]) -> int:
@@ -210,9 +210,9 @@ class ForkServer:
             for fd in (self._wake_r, self._wake_w):
                 os.close(fd)
             forget_exit_handlers()
-            run_child(fds, ident, ProcessSettings(*settings), self._output, me, self._inherited)
+            run_worker_process(fds, ident, ProcessSettings(*settings), self._output, me, self._inherited)
         except BaseException:  # noqa: BLE001 - it goes to the pipe that the node reads, for want of anything better
-            break_down()
+            exit_on_bug()
         finally:
             os._exit(1)
 
@@ -243,42 +243,42 @@ class ForkServer:
             if ident is not None:
                 self._kill_tree(dead.si_pid)
             _, status = os.waitpid(dead.si_pid, 0)
-            self._untouchable.discard(dead.si_pid)
+            self._unkillable.discard(dead.si_pid)
             if ident is not None:
                 del self._processes[dead.si_pid]
-                self._tell(FromForkServer.EXITED, ident, dead.si_pid, os.waitstatus_to_exitcode(status))
+                self._send(FromForkServer.EXITED, ident, dead.si_pid, os.waitstatus_to_exitcode(status))
 
     def _kill_tree(self, pid: int) -> None:
         """Kill a worker process and its descendants. Log once, for an operator, each that may not be killed."""
         refused = linux.kill_tree(pid, self._processes[pid], self._processes.keys() - {pid})
-        for other in refused - self._untouchable:
+        for other in refused - self._unkillable:
             sys.stderr.write(f"process {other} ({linux.name_of(other)}) outlives its job: it is another user's\n")
-        self._untouchable |= refused
+        self._unkillable |= refused
 
-    def _rest(self) -> None:
+    def _become_guard(self) -> None:
         """Free the app's memory by becoming the guard of the only worker process. Never returns.
 
         The frame that reports the worker process's exit is prepared here, as the guard can't encode frames.
         """
         ((pid, ident),) = self._processes.items()
-        message = frame(FromForkServer.EXITED, ident, pid, _ROOM)
+        message = frame(FromForkServer.EXITED, ident, pid, _STATUS_PLACEHOLDER)
         signal.set_wakeup_fd(-1)
         linux.outlive_parent()  # the socket signals the node's exit
         os.dup2(self._channel.sock.fileno(), 0)
-        life = open_pidfd(pid)
-        os.set_inheritable(life, True)  # noqa: FBT003 - the system's function takes it so
-        becomes = [sys.executable, "-P", "-S", "-s", guard.__file__, "0", str(pid), str(life), message.hex()]
+        pidfd = open_pidfd(pid)
+        os.set_inheritable(pidfd, True)  # noqa: FBT003 - the system's function takes it so
+        command = [sys.executable, "-P", "-S", "-s", guard.__file__, "0", str(pid), str(pidfd), message.hex()]
         signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGCHLD,))
-        lives = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None  # else a line may be lost
+        is_alive = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None  # else a line may be lost
         with contextlib.suppress(OSError):  # not every system has this shell
-            if lives:
-                os.execv(guard.SHELL, [guard.SHELL, "-c", guard.ASLEEP, "guard", *becomes])  # noqa: S606 - ours
+            if is_alive:
+                os.execv(guard.SHELL, [guard.SHELL, "-c", guard.ASLEEP, "guard", *command])  # noqa: S606 - ours
         signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGTERM,))  # until the guard has its handler
         with contextlib.suppress(OSError):  # such as that this Python has been removed
-            os.execv(sys.executable, becomes)  # noqa: S606 - ours
-        guard.guard(0, pid, life, message)
+            os.execv(sys.executable, command)  # noqa: S606 - ours
+        guard.guard(0, pid, pidfd, message)
 
-    def _tell(self, *parts: object, fds: tuple[int, ...] = ()) -> None:
+    def _send(self, *parts: object, fds: tuple[int, ...] = ()) -> None:
         try:
             self._channel.send(*parts, fds=fds)
         except OSError:

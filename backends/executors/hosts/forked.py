@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from callboard.backends.executors.hosts import linux
 from callboard.backends.executors.shared_memory import SharedState
 from callboard.backends.executors.stop_signal import NodeStopSignal
-from callboard.backends.executors.worker_process.main import live
+from callboard.backends.executors.worker_process.main import serve_node
 
 if TYPE_CHECKING:
     from callboard.backends.executors.worker_process.base import ProcessSettings
@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from callboard.backends.interpreter.inherited_connections import Inherited
 
 
-def run_child(fds: list[int], ident: int, settings: ProcessSettings, output: Output, fork_server: int,
-              inherited: Inherited) -> None:
+def run_worker_process(fds: list[int], ident: int, settings: ProcessSettings, output: Output, fork_server: int,
+                       inherited: Inherited) -> None:
     """Run as a worker process until it exits. Never returns.
 
     Args:
@@ -37,10 +37,10 @@ def run_child(fds: list[int], ident: int, settings: ProcessSettings, output: Out
     linux.mark(ident)
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGCHLD):
         signal.signal(number, signal.SIG_DFL)
-    sock_fd, memory_fd, stdout_fd, stderr_fd, sign_fd = fds
+    sock_fd, memory_fd, stdout_fd, stderr_fd, stop_fd = fds
     os.dup2(stdout_fd, 1)
     os.dup2(stderr_fd, 2)
     memory = SharedState(memory_fd)
     for fd in (memory_fd, stdout_fd, stderr_fd):
         os.close(fd)
-    live(socket.socket(fileno=sock_fd), memory, NodeStopSignal(sign_fd), settings, output, inherited)
+    serve_node(socket.socket(fileno=sock_fd), memory, NodeStopSignal(stop_fd), settings, output, inherited)

@@ -1,7 +1,7 @@
-"""The guard: a 2 MiB process that replaces the fork server while its only child is healthy, however large the app.
+"""The guard: 2 MiB that replace the fork server while its only worker process is healthy, however large the app.
 
-It does what only a parent can: when the child or the node dies, it kills their remaining descendants, reports the
-child's exit status, and exits. The fork server execs it, so the process stays the child's parent and still adopts
+It does what only a parent can: when the worker process or the node dies, it kills their remaining descendants, reports
+the exit status, and exits. The fork server execs it, so it stays the worker process's parent and still adopts
 orphans.
 
 If dash is available, it waits until there is something to do, and then executes this file. Otherwise this file waits
@@ -22,51 +22,51 @@ SHELL = "/bin/dash"
 ASLEEP = f"""trap 'end={_END}' TERM; read -r _; trap '' TERM; exec "$@" $end"""
 """The shell script that waits for SIGTERM, or a line or EOF from the node, and then execs its arguments.
 
-The shell must not receive SIGCHLD, or it would reap the child and lose its exit status.
+The shell must not receive SIGCHLD, or it would reap the worker process and lose its exit status.
 """
 
 
-def guard(node: int, child: int, life: int, received: bytes, *, ends: bool = False) -> None:
-    """Guard the child until it or the node exits. Never returns.
+def guard(node: int, pid: int, pidfd: int, exit_frame: bytes, *, ends: bool = False) -> None:
+    """Guard the worker process until it or the node exits. Never returns.
 
     Args:
         node: The socket to the node. EOF means to stop everything; any data only serves to wake the shell.
-        child: The child's pid.
-        life: Its pidfd.
-        received: The frame that reports the child's exit. Its last bytes are replaced by the status.
+        pid: The worker process's pid.
+        pidfd: Its pidfd.
+        exit_frame: The frame that reports the worker process's exit. Its last bytes are replaced by the status.
         ends: Stop everything at once.
     """
     poll = select.poll()
     poll.register(node, select.POLLIN)
     try:
-        poll.register(life, select.POLLIN)
+        poll.register(pidfd, select.POLLIN)
         _signal.signal(_signal.SIGTERM, _end)
         _signal.pthread_sigmask(_signal.SIG_UNBLOCK, (_signal.SIGTERM,))
         while not (ends or _ended(poll.poll(_REAP_MS), node)):
-            _reap(child)
+            _reap(pid)
         _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)  # within `try`: it may come with the node's end
     except SystemExit:  # from a service's manager
         _signal.signal(_signal.SIGTERM, _signal.SIG_IGN)
     try:
-        status = _status(child)
+        status = _status(pid)
         _end_all()
         if status is not None:
-            posix.write(node, received[:-_STATUS_BYTES] + status.to_bytes(_STATUS_BYTES, "big", signed=True))
+            posix.write(node, exit_frame[:-_STATUS_BYTES] + status.to_bytes(_STATUS_BYTES, "big", signed=True))
     finally:
         posix._exit(0)  # noqa: SLF001 # pyright: ignore[reportPrivateUsage] - avoids importing os
 
 
-def _status(child: int) -> int | None:
-    """Return the child's exit status, or None if it is still running or the status is unavailable."""
+def _status(pid: int) -> int | None:
+    """Return the worker process's exit status, or None if it is still running or the status is unavailable."""
     try:
-        dead = posix.waitid(posix.P_PID, child, posix.WEXITED | posix.WNOHANG | posix.WNOWAIT)
+        dead = posix.waitid(posix.P_PID, pid, posix.WEXITED | posix.WNOHANG | posix.WNOWAIT)
     except ChildProcessError:
         return None
     return dead and (dead.si_status if dead.si_code == posix.CLD_EXITED else -dead.si_status)
 
 
 def _ended(ready: list[tuple[int, int]], node: int) -> bool:
-    """Return True if the child or the node has exited."""
+    """Return True if the worker process or the node has exited."""
     try:
         return any(fd != node or not posix.read(node, _LINE_BYTES) for fd, _ in ready)
     except OSError:  # it ended before it had read all
@@ -77,11 +77,11 @@ def _end(*_: object) -> None:
     raise SystemExit
 
 
-def _reap(child: int) -> None:
-    """Reap exited processes, except for the child."""
+def _reap(pid: int) -> None:
+    """Reap exited processes, except for the worker process."""
     while True:
         dead = posix.waitid(posix.P_ALL, 0, posix.WEXITED | posix.WNOHANG | posix.WNOWAIT)
-        if dead is None or dead.si_pid == child:
+        if dead is None or dead.si_pid == pid:
             return
         posix.waitpid(dead.si_pid, 0)
 

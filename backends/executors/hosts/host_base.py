@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import Clock
 
 WHY_MAX: Final = 4_000
-_UNTOLD_MAX: Final = 200
+_PENDING_EVENTS_MAX: Final = 200
 
 
 class _Transient(AppImportFailed):
@@ -61,7 +61,7 @@ class HostBase:
         self._barrier = Barrier()
         self._idents = itertools.count(1)
         self._pools: list[ProcessPool] = []
-        self._untold: deque[tuple[str, dict[str, str | float]]] = deque(maxlen=_UNTOLD_MAX)
+        self._pending_events: deque[tuple[str, dict[str, str | float]]] = deque(maxlen=_PENDING_EVENTS_MAX)
         self._imported = threading.Event()
         self._specs: tuple[JobSpec, ...] = ()
         self._error: AppImportFailed | None = None
@@ -126,10 +126,10 @@ class HostBase:
         for pool in self._pools:
             pool.watch.tick()
             pool.processes.tick()
-        self._rest()
+        self._release_unused()
         self.io_loop.later(self.clock.boot_s() + TICK_S, self._tick)
 
-    def _rest(self) -> None:
+    def _release_unused(self) -> None:
         """Release resources that are not needed now."""
 
     def _failed(self, why: str, kind: str = "", *, crowded: bool = False) -> None:
@@ -141,12 +141,12 @@ class HostBase:
 
     def _log_event(self, event: str, **fields: str | float) -> None:
         """Log a host-wide event through the first started pool."""
-        self._untold.append((event, fields))
-        self.announce()
+        self._pending_events.append((event, fields))
+        self.deliver_events()
 
-    def announce(self) -> None:
+    def deliver_events(self) -> None:
         """Deliver the buffered host-wide events, if a pool has started. Runs in the I/O thread."""
         for pool in [pool for pool in self._pools if pool.started][:1]:
-            untold = list(self._untold)
-            self._untold.clear()
-            pool.tell(untold)
+            events = list(self._pending_events)
+            self._pending_events.clear()
+            pool.log_events(events)

@@ -85,7 +85,7 @@ def _children(pid: str) -> list[str]:
     children: list[str] = []
     with contextlib.suppress(OSError):
         for thread in os.listdir(f"/proc/{pid}/task"):  # noqa: PTH208 - as in processes()
-            children += _shown(f"{pid}/task/{thread}", "children").decode().split()
+            children += _read_proc(f"{pid}/task/{thread}", "children").decode().split()
     return children
 
 
@@ -93,7 +93,7 @@ def _process(pid: str) -> Process | None:
     """Read a process from /proc, or return None if it is gone."""
     try:
         # the command's name stands in parentheses and may hold anything, so cut behind the last one
-        head, _, tail = _shown(pid, "stat").rpartition(b")")
+        head, _, tail = _read_proc(pid, "stat").rpartition(b")")
         fields = tail.split()
         parent, group, session = map(int, fields[1:4])
         dead = fields[0] == b"Z" and int(fields[17]) <= 1  # else its first thread has ended, and others run
@@ -107,7 +107,7 @@ def thread_names() -> dict[int, str]:
     names: dict[int, str] = {}
     for thread in os.listdir("/proc/self/task"):  # noqa: PTH208 - as in processes()
         with contextlib.suppress(OSError):  # it has ended
-            head, _, tail = _shown(f"self/task/{thread}", "stat").rpartition(b")")
+            head, _, tail = _read_proc(f"self/task/{thread}", "stat").rpartition(b")")
             if not int(tail.split()[6]) & _PF_EXITING:
                 names[int(thread)] = head.partition(b"(")[2].decode(errors="replace")
     return names
@@ -143,7 +143,7 @@ def mark(ident: int) -> None:
 
 
 def _short(ident: int) -> str:
-    """Encode an id to fit a process name. It wraps after 916 million children, when the first are long dead."""
+    """Encode an id to fit a process name. It wraps after 916 million processes, when the first are long dead."""
     short = ""
     for _ in range(_IDENT_LENGTH):
         ident, digit = divmod(ident, len(_IDENT_DIGITS))
@@ -152,13 +152,13 @@ def _short(ident: int) -> str:
 
 
 def kill_tree(pid: int, ident: int, keep: set[int]) -> set[int]:
-    """Kill a child that has not been reaped, its session, and all that descends from it.
+    """Kill a worker process that has not been reaped, its session, and all that descends from it.
 
-    This process has adopted the orphans, whose marks identify their child. Return the processes that may not be killed,
-    such as sudo. They are not waited for.
+    This process has adopted the orphans, whose marks identify their worker process. Return the processes that may
+    not be killed, such as sudo. They are not waited for.
 
     Args:
-        pid: The child's pid.
+        pid: The worker process's pid.
         ident: The marker that identifies it and its descendants.
         keep: The other children of this process.
     """
@@ -166,14 +166,14 @@ def kill_tree(pid: int, ident: int, keep: set[int]) -> set[int]:
     left, _ = _left_by(pid, ident, keep)  # before the kill, while parent links still show its descendants
     kill_group(pid)
     refused = _kill(left)
-    nothing = 0
-    while time.monotonic() < until_s and nothing < _SURE_SCANS:
+    empty_scans = 0
+    while time.monotonic() < until_s and empty_scans < _SURE_SCANS:
         left, sure = _left_by(pid, ident, keep)
         left -= refused
         if sure and not left:
-            nothing += 1
+            empty_scans += 1
             continue
-        nothing = 0
+        empty_scans = 0
         refused |= _kill(left)
         time.sleep(_POLL_S)
     return refused
@@ -193,7 +193,7 @@ def _kill(pids: Iterable[int]) -> set[int]:
 
 
 def _left_by(pid: int, ident: int, keep: set[int]) -> tuple[set[int], bool]:
-    """Return a child's living descendants, and whether the list appears to be complete."""
+    """Return a worker process's living descendants, and whether the list appears to be complete."""
     me = os.getpid()
     table = processes(me, keep)
     adopted = {
@@ -213,9 +213,9 @@ def _ident(process: Process) -> bytes | None:
     try:
         threads = f"/proc/{process.pid}/task"
         last = f"{process.pid}/task/{[process.pid, *os.listdir(threads)][-1]}"  # noqa: PTH208 - as in processes()
-        if not _shown(last, "cmdline"):  # its last thread's, as the first one may have ended
+        if not _read_proc(last, "cmdline"):  # its last thread's, as the first one may have ended
             return None  # its environment is not there yet, either
-        variables = _shown(last, "environ").split(b"\0")
+        variables = _read_proc(last, "environ").split(b"\0")
     except PermissionError:
         return b""  # it is another user's
     except OSError:
@@ -227,24 +227,24 @@ def _ident(process: Process) -> bytes | None:
 def name_of(pid: int) -> str:
     """Return a process's program name, or "?" if it has just exited."""
     try:
-        return _shown(pid, "comm").decode(errors="replace").strip()
+        return _read_proc(pid, "comm").decode(errors="replace").strip()
     except OSError:
         return "?"
 
 
-def _shown(pid: int | str, name: str) -> bytes:
+def _read_proc(pid: int | str, name: str) -> bytes:
     with open(f"/proc/{pid}/{name}", "rb") as file:  # noqa: PTH123 - as in processes()
         return file.read(_ENVIRON_MAX)
 
 
 def end_all_descendants() -> None:
     """Kill all that descends from this process, adopt and reap it, until nothing is left but what it may not kill."""
-    nothing = 0
-    while nothing < _SURE_SCANS:
+    empty_scans = 0
+    while empty_scans < _SURE_SCANS:
         if not _kill_below(os.getpid()):
-            nothing += 1
+            empty_scans += 1
             continue
-        nothing = 0
+        empty_scans = 0
         try:
             os.waitpid(-1, 0)  # one of its children has been killed, or there is none
             while os.waitpid(-1, os.WNOHANG) != (0, 0):

@@ -18,7 +18,7 @@ import msgspec
 from callboard.backends.executors.hosts.host_base import WHY_MAX, HostBase
 from callboard.backends.executors.hosts.lifecycle_hooks import TAIL_LINES, why_not_imported
 from callboard.backends.executors.pools.link import ProcessLink
-from callboard.backends.executors.shared_memory import MEMORY_BYTES, Barrier, ProcessFiles, SharedState, let_go
+from callboard.backends.executors.shared_memory import MEMORY_BYTES, Barrier, ProcessFiles, SharedState, close_memory
 from callboard.backends.executors.wire import INTERRUPTS, READ_BYTES, STOPS, FrameReader, FromForkServer, frame
 from callboard.backends.executors.worker_process.raw_output import ThreadedOutput
 from callboard.backends.job_secrets import hide
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import Clock
 
 
-    Tell = Callable[[str, list[str], int], None]
+    OnOutput = Callable[[str, list[str], int], None]
 
 _IMPORTS_MAX: Final = max(2, os.cpu_count() or 1)
 """Worker processes that import the app at once."""
@@ -56,7 +56,7 @@ class SpawnHost(HostBase):
         self._families = Families()
         self._alive: set[SpawnedProcess] = set()
         self._spare: SpawnedProcess | None = None
-        self._shown = False
+        self._has_signalled_stop = False
         self._ended = threading.Condition()
 
     def stop(self) -> None:
@@ -75,17 +75,17 @@ class SpawnHost(HostBase):
         """Log the output of a process that is not a worker process yet."""
         self._tail = (self._tail + lines)[-TAIL_LINES:]
 
-        def tell() -> None:
+        def log() -> None:
             for line in lines:
                 self._log_event("job.output", stream=stream, line=line)
             if dropped:
                 self._log_event("job.output_dropped", lines=dropped)
 
-        self.io_loop.call(tell)
+        self.io_loop.call(log)
 
-    def show_stopping(self) -> None:
+    def signal_stopping(self) -> None:
         """Let all jobs see that the node is stopping."""
-        self._shown = True
+        self._has_signalled_stop = True
         for process in list(self._alive):
             process.send(STOPS)
 
@@ -100,11 +100,11 @@ class SpawnHost(HostBase):
         """Spawn a spare process, because a worker process is or will be needed."""
         if self._spare is None and self.may_fork:
             with suppress(OSError):  # `new_link` raises the error when a worker process is requested
-                self._spare = self._bear()
+                self._spare = self._spawn()
 
     def new_link(self, owner: ProcessOwner, slots: int) -> ProcessLink:
         """Return a link to a worker process that gets its settings in `fork`. Raises OSError."""
-        process, self._spare = self._spare or self._bear(), None
+        process, self._spare = self._spare or self._spawn(), None
         process.owner, process.link = owner, SpawnedLink(next(self._idents), slots, self, self._barrier, process)
         return process.link
 
@@ -134,11 +134,11 @@ class SpawnHost(HostBase):
 
     def _launch(self) -> None:
         try:
-            self._spare = self._bear()
+            self._spare = self._spawn()
         except OSError as error:
             self._failed(f"its process could not be started: {in_words(error)}", crowded=is_crowded(error))
 
-    def _bear(self) -> SpawnedProcess:
+    def _spawn(self) -> SpawnedProcess:
         """Spawn a process. On OSError, nothing is left behind."""
         with self._ended:
             if self._stopping:
@@ -149,7 +149,7 @@ class SpawnHost(HostBase):
             except RuntimeError as error:  # the system refused another thread
                 raise OSError(errno.EAGAIN, in_words(error)) from error
             self._alive.add(process)
-        if self._shown:
+        if self._has_signalled_stop:
             process.send(STOPS)
         self.fork_server_pid = self.fork_server_pid or process.process.pid
         self.io_loop.watch(process.files.sock.fileno(), lambda: self._on_readable(process))
@@ -161,8 +161,8 @@ class SpawnHost(HostBase):
             status = process.process.wait()
             if process.link is not None:
                 process.link.exiting = True
-            if left := process.family.bury():
-                process.tell("stderr", left, 0)
+            if left := process.family.kill_descendants():
+                process.on_output("stderr", left, 0)
             self.io_loop.call(lambda: self._exited(process, status))
 
         try:
@@ -251,7 +251,7 @@ class SpawnHost(HostBase):
             if process.link is not None:
                 process.link.start.error = why
 
-    def _rest(self) -> None:
+    def _release_unused(self) -> None:
         """Kill an unused spare, and imports that have timed out."""
         now_s = self.clock.boot_s()
         for process in list(self._alive):
@@ -268,10 +268,10 @@ class SpawnedProcess:
 
     Attributes:
         why: The reason why its import failed, once known.
-        tell: A callback for its output: the stream, the lines and the number dropped. Called from any thread.
+        on_output: A callback for its output: the stream, the lines and the number dropped. Called from any thread.
     """
 
-    def __init__(self, host: HostBase, families: Families, tell: Tell) -> None:
+    def __init__(self, host: HostBase, families: Families, on_output: OnOutput) -> None:
         """Spawn the process. On OSError or RuntimeError, nothing is left behind."""
         self.imported = False
         self.error_kind = ""
@@ -280,7 +280,7 @@ class SpawnedProcess:
         self.link: SpawnedLink | None = None
         self.owner: ProcessOwner | None = None
         self.settings: ProcessSettings | None = None
-        self.tell = tell
+        self.on_output = on_output
         self.reader = FrameReader()
         self._families = families
         environment = {**os.environ, **host.options.variables}
@@ -290,7 +290,7 @@ class SpawnedProcess:
             ours.enter_context(sock)
             its.enter_context(its_sock)
             place: int | str = new_memory(MEMORY_BYTES)
-            its.callback(let_go, place)
+            its.callback(close_memory, place)
             self.files = ProcessFiles(sock, ours.enter_context(closing(SharedState(place))), -1, -1)
             self.family = families.start(_WORKER_PROCESS, environment, its_sock, place)
             self.process = self.family.process
@@ -312,7 +312,7 @@ class SpawnedProcess:
                 self.outputs[-1].start()
 
     def _on_output(self, stream: str, lines: list[str], dropped: int) -> None:
-        self.tell(stream, lines, dropped)
+        self.on_output(stream, lines, dropped)
 
     def send(self, data: bytes) -> None:
         """Write to its standard input, which closes when the node exits."""
@@ -325,7 +325,7 @@ class SpawnedProcess:
         """Kill and clean up a process that no thread is waiting for yet."""
         self.family.kill()
         self.process.wait()
-        self.family.bury()
+        self.family.kill_descendants()
         self.close()
 
     def close(self) -> None:
@@ -358,8 +358,8 @@ class SpawnedLink(ProcessLink):
         for data in (frame(0, self.ident, list(settings)), *early):
             self.socket.write(data)
 
-    def read_output(self, clock: Clock, lines_per_s: int, line_max: int, tell: Tell) -> None:
+    def read_output(self, clock: Clock, lines_per_s: int, line_max: int, on_output: OnOutput) -> None:
         """See ProcessLink."""
         del clock, lines_per_s, line_max
-        self.process.tell = tell
+        self.process.on_output = on_output
         self.outputs = [*self.process.outputs]

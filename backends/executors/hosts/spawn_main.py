@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 
 from callboard.backends.executors.hosts.preparation import AppSource, prepare_app
 from callboard.backends.executors.runs.job_runner import describe
-from callboard.backends.executors.shared_memory import SharedState, let_go
+from callboard.backends.executors.shared_memory import SharedState, close_memory
 from callboard.backends.executors.stop_signal import NodeStopSignal
 from callboard.backends.executors.wire import INTERRUPTS, STOPS, FrameReader, FromForkServer, body_length, frame
 from callboard.backends.executors.worker_process.base import ProcessSettings
-from callboard.backends.executors.worker_process.main import live
+from callboard.backends.executors.worker_process.main import serve_node
 from callboard.backends.executors.worker_process.output import Output
 from callboard.backends.interpreter.inherited_connections import Inherited
 from callboard.backends.system import SOFT_SIGNAL
@@ -40,11 +40,11 @@ def _one_frame(take: Callable[[int], bytes]) -> list[Any]:
     return found
 
 
-def _live_with(life: int, sign: NodeStopSignal) -> None:
+def _watch_node(stdin_fd: int, stop_signal: NodeStopSignal) -> None:
     """Handle the node's control bytes on standard input, and exit as soon as the node does."""
-    for encoded in chunks(life):
+    for encoded in chunks(stdin_fd):
         if STOPS in encoded:
-            sign.show()
+            stop_signal.show()
         if INTERRUPTS in encoded:
             _thread.interrupt_main(SOFT_SIGNAL)  # type: ignore[arg-type]  # any number will do
     end_own_family()
@@ -76,17 +76,17 @@ def _settings(sock: socket.socket) -> ProcessSettings:
 
 def main() -> None:
     """Read the startup parameters from standard input, and run as a worker process."""
-    life = take_input()  # it closes when the node exits
-    _, source, is_first, (inherited_sock, place) = _one_frame(partial(os.read, life))
-    sign = NodeStopSignal()
-    threading.Thread(target=_live_with, args=(life, sign), name="callboard-life", daemon=True).start()
+    stdin_fd = take_input()  # it closes when the node exits
+    _, source, is_first, (inherited_sock, place) = _one_frame(partial(os.read, stdin_fd))
+    stop_signal = NodeStopSignal()
+    threading.Thread(target=_watch_node, args=(stdin_fd, stop_signal), name="callboard-life", daemon=True).start()
     sock = take_socket(inherited_sock)
     sock.settimeout(None)
     memory = SharedState(place)
-    let_go(place)
+    close_memory(place)
     output = Output()
     _prepare(sock, AppSource(*source), output, is_first=is_first)
-    live(sock, memory, sign, _settings(sock), output, Inherited())
+    serve_node(sock, memory, stop_signal, _settings(sock), output, Inherited())
 
 
 if __name__ == "__main__":

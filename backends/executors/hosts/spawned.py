@@ -7,7 +7,7 @@ import signal
 import sys
 
 from callboard.backends.executors.hosts import linux
-from callboard.backends.executors.hosts.forked import run_child
+from callboard.backends.executors.hosts.forked import run_worker_process
 from callboard.backends.executors.hosts.lifecycle_hooks import why_not_imported
 from callboard.backends.executors.hosts.preparation import AppSource, prepare_app
 from callboard.backends.executors.runs.job_runner import describe
@@ -26,7 +26,7 @@ def main() -> None:
     os.close(null)
     for fd in fds:
         os.set_inheritable(fd, False)  # noqa: FBT003 - the system's function takes it so
-    linux.mark(ident)  # marks what the import starts; run_child repeats it, as the import may rename this process
+    linux.mark(ident)  # marks what the import starts; repeated later, as the import may rename this process
     output = Output()
     try:
         app = prepare_app(AppSource(*source), output, is_first=False)
@@ -35,7 +35,7 @@ def main() -> None:
         os._exit(NOT_STARTED)
     for text in app.warnings:
         _log_event(fds[0], "template.warning", text=text)
-    run_child(fds, ident, ProcessSettings(*settings), output, fork_server, Inherited())
+    run_worker_process(fds, ident, ProcessSettings(*settings), output, fork_server, Inherited())
 
 
 def _log_event(sock_fd: int, event: str, **fields: str) -> None:

@@ -124,7 +124,7 @@ class ProcessLink:
         self.last_ends: list[list[Any]] | None = None
         self.outputs: list[RawOutput] = []
         self._io_loop = io_loop
-        self.memory, self.child_fds = files.memory, files.child_fds
+        self.memory, self.worker_fds = files.memory, files.worker_fds
         self.socket = ProcessSocket(files.sock, io_loop)
         self.work = ProcessWork(slots, self.socket, files.memory, barrier)
         self.polls = ProcessPolls(files.memory, barrier)
@@ -133,24 +133,24 @@ class ProcessLink:
         self._pipes = {"stdout": files.stdout, "stderr": files.stderr}
 
     def read_output(
-        self, clock: Clock, lines_per_s: int, line_max: int, tell: Callable[[str, list[str], int], None],
+        self, clock: Clock, lines_per_s: int, line_max: int, on_output: Callable[[str, list[str], int], None],
     ) -> None:
         """Begin to read the worker process's descriptors 1 and 2."""
         for name, fd in self._pipes.items():
-            output = RawOutput(fd, self._io_loop, clock, lines_per_s, line_max, partial(tell, name))
+            output = RawOutput(fd, self._io_loop, clock, lines_per_s, line_max, partial(on_output, name))
             output.start()
             self.outputs.append(output)
         self._pipes = {}
 
-    def close_child_fds(self) -> None:
+    def close_worker_fds(self) -> None:
         """Close our copies of the worker process's descriptors, now that it has its own. Idempotent."""
-        for fd in self.child_fds:
+        for fd in self.worker_fds:
             os.close(fd)
-        self.child_fds = ()
+        self.worker_fds = ()
 
     def close(self) -> None:
         """Drain the pipes, and release all resources."""
-        self.close_child_fds()
+        self.close_worker_fds()
         self.polls.forget_limit()
         self.socket.close()
         for output in self.outputs:
@@ -165,7 +165,7 @@ class ProcessLink:
         self.memory.close()
 
     @property
-    def takes(self) -> bool:
+    def accepts_jobs(self) -> bool:
         """Return True if it may be given jobs."""
         closed = self.draining or self.work.alone or self.dead or self.killed_for or self.standby_for is not None
         return self.ready and not closed and self.work.unskipped < _UNSKIPPED_MAX

@@ -92,7 +92,7 @@ class PendingJobs:
         """Yield groups of placeable jobs in order. `placement.place` consumes only as many as it needs."""
         if self._suspects and not suspect:
             job = self._suspects[0].job
-            yield expected(job.name) or UNKNOWN, Need.CHILD if job.losses else Need.SLOT, 1
+            yield expected(job.name) or UNKNOWN, Need.PROCESS if job.losses else Need.SLOT, 1
         name, jobs, most = "", 0, 2  # group assignments of one name, doubling the group's size while they fit
         for job, bodies in self._plain:
             if jobs and (jobs >= most or job.name != name or job.at_most_once):

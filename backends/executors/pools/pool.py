@@ -48,7 +48,7 @@ class ProcessPool:
     def start(self, events: ExecutorEvents) -> None:
         """See Executor."""
         self._context.events = events
-        self.host.io_loop.call(self.host.announce)
+        self.host.io_loop.call(self.host.deliver_events)
         self.host.io_loop.call(self.processes.tend)
 
     @property
@@ -64,14 +64,14 @@ class ProcessPool:
             else:
                 self.jobs.accept(ranges)
                 self._context.place()
-            untold = self.jobs.completed or self.jobs.others
-        if untold:
+            has_outcomes = self.jobs.completed or self.jobs.others
+        if has_outcomes:
             self.host.io_loop.call(self._context.deliver)
 
     def capacity(self, ahead_s: float = AHEAD_MAX_S) -> int:
         """See Executor; 0 while nothing can be started."""
         with self.lock:
-            slots = self.processes.able
+            slots = self.processes.ready_slots
             if self.jobs.holding or not slots:
                 return 0
             processes = len(self.processes.links) and min(self.processes.wanted, slots)
@@ -148,16 +148,16 @@ class ProcessPool:
         self._refuse_in_io_loop("abandon")
         with self.lock:
             dropped = self.jobs.drop()
-            doomed = list(self.processes.links)
-            for link in doomed:
+            killed = list(self.processes.links)
+            for link in killed:
                 dropped += link.work.drop()
                 self.processes.kill(link, "abandon")
-            self.lock.wait_for(lambda: all(link.dead for link in doomed))
+            self.lock.wait_for(lambda: all(link.dead for link in killed))
         return dropped
 
     def hold(self) -> None:
         """See Executor."""
-        self.host.show_stopping()
+        self.host.signal_stopping()
         self._hold()
 
     def _hold(self) -> None:
@@ -181,7 +181,7 @@ class ProcessPool:
             self.lock.wait_for(lambda: self._context.all_delivered)
         self.host.forget(self)
 
-    def tell(self, events: Iterable[tuple[str, Mapping[str, str | float]]]) -> None:
+    def log_events(self, events: Iterable[tuple[str, Mapping[str, str | float]]]) -> None:
         """Deliver host-wide events. Runs in the I/O thread."""
         with self.lock:
             for event, fields in events:

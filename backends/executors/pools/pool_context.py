@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from callboard.core.records import Token
 
 _log = logging.getLogger("callboard.executors")
-_SOON_S: Final = 0.008
+_POLL_S: Final = 0.008
 """The poll interval. A fully loaded process has at least 10 ms of work: half of AHEAD_MAX_S, or one whole job."""
 _OFTEN_S: Final = 0.005
 """If jobs end within this time of each other, polling costs less than a frame for each."""
@@ -76,11 +76,11 @@ class ForkingHost(Protocol):
         """Signal only the worker process itself. Runs in the I/O thread."""
         ...
 
-    def announce(self) -> None:
+    def deliver_events(self) -> None:
         """Deliver the buffered host-wide events. Runs in the I/O thread."""
         ...
 
-    def show_stopping(self) -> None:
+    def signal_stopping(self) -> None:
         """Let all jobs see that the node is stopping."""
         ...
 
@@ -107,7 +107,7 @@ class PoolContext:
         self.events: ExecutorEvents | None = None
         self._poll = poll
         self._to_poll: list[ProcessLink] = []
-        self._child_events: deque[ChildEvent] = deque()  # threads that read output add to it without the lock
+        self._pending_events: deque[ChildEvent] = deque()  # threads that read output add to it without the lock
         self._delivering = False
 
     # With the lock held, from any thread ------------------------------------------------------------------------------
@@ -133,10 +133,10 @@ class PoolContext:
         limit = link.polls.limit
         covered = limit is not None and limit.call is not None and (
             limit.due_s <= self.host.clock.boot_s() + link.polls.shortest_s)
-        if not covered or self.hurries(link) or (link.polls.relies and link.work.held > link.work.slots):
+        if not covered or self.prefers_polls(link) or (link.polls.relies and link.work.held > link.work.slots):
             self.poll_soon(link)
 
-    def hurries(self, link: ProcessLink) -> bool:
+    def prefers_polls(self, link: ProcessLink) -> bool:
         """Return True if jobs are queued in the process and end so often that polling is cheaper than reports."""
         if link.work.held <= link.work.slots:
             return False
@@ -145,7 +145,7 @@ class PoolContext:
 
     def poll_soon(self, link: ProcessLink) -> None:
         """Poll a worker process within 8 ms, if it holds jobs."""
-        if self.hurries(link):
+        if self.prefers_polls(link):
             link.polls.rely(on_polls=True)
         if link.work.held and not link.polls.poll_soon:
             link.polls.poll_soon = True
@@ -157,7 +157,7 @@ class PoolContext:
     def _plan_poll(self, link: ProcessLink) -> None:
         """Add a process to the next poll, which all processes share."""
         if not self._to_poll:
-            self.host.io_loop.later(self.host.clock.boot_s() + _SOON_S, self._planned_poll)
+            self.host.io_loop.later(self.host.clock.boot_s() + _POLL_S, self._planned_poll)
         self._to_poll.append(link)
 
     def _planned_poll(self) -> None:
@@ -168,7 +168,7 @@ class PoolContext:
                 link.polls.poll_soon = False
                 if link.dead:
                     continue
-                if self.hurries(link):
+                if self.prefers_polls(link):
                     self.poll_soon(link)
                 elif link.work.held:  # an empty worker process may get jobs at any time, which schedules a poll
                     link.polls.rely(on_polls=False)
@@ -182,12 +182,12 @@ class PoolContext:
 
     def queue_event(self, event: ChildEvent) -> None:
         """Queue a worker process's event for delivery."""
-        self._child_events.append(event)
+        self._pending_events.append(event)
 
     @property
     def only_completed(self) -> bool:
         """True if only completions without a result await delivery."""
-        return not (self.jobs.others or self.jobs.reserved or self._child_events)
+        return not (self.jobs.others or self.jobs.reserved or self._pending_events)
 
     @property
     def all_delivered(self) -> bool:
@@ -201,8 +201,8 @@ class PoolContext:
         with self.lock:
             completed, self.jobs.completed = self.jobs.completed, []
             others, self.jobs.others = self.jobs.others, []
-            events = ([self._child_events.popleft() for _ in range(len(self._child_events))]
-                      if self._child_events else [])
+            events = ([self._pending_events.popleft() for _ in range(len(self._pending_events))]
+                      if self._pending_events else [])
             reserved, self.jobs.reserved = self.jobs.reserved, []
             self._delivering = True
         try:

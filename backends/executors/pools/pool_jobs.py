@@ -13,10 +13,10 @@ from callboard.backends.executors.pools.pending_jobs import PendingJobs
 from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.error_record import RECORD_MAX_BYTES, error_record
 from callboard.core.errors import CodecError
-from callboard.core.execution.child_death import fates, may_be_a_stop
 from callboard.core.execution.crash_report import crash_traceback
 from callboard.core.execution.placement import UNKNOWN, place
 from callboard.core.execution.prefetch import Expectations
+from callboard.core.execution.process_death import death_outcomes, may_be_a_stop
 from callboard.core.execution.result import RESULT_MAX_BYTES
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.records import AssignedRange, Token, TokenRange
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 _NS: Final = 1e9
 _LIMIT: Final = itemgetter(2)
-OUTGROWN: Final = "it took more memory than"
+OVER_MEMORY: Final = "it took more memory than"
 """The start of the kill reason for a worker process over its memory limit."""
 _CRASH_CODES: Final = 0xC000_0000
 """The first of Windows's crash codes, which people look up in hexadecimal."""
@@ -49,7 +49,7 @@ class PoolJobs:
         holding: No more jobs start.
         completed, others: Outcomes to deliver.
         reserved: `careful` jobs with a reserved slot, to be reported. While a suspect starts, others are withheld.
-        doubted: Deaths that count as the jobs' fault unless the node turns out to be stopping (`settle`, `hold`).
+        unsettled: Deaths that count as the jobs' fault unless the node turns out to be stopping (`settle`, `hold`).
     """
 
     def __init__(self, timeout_s: float) -> None:
@@ -59,7 +59,7 @@ class PoolJobs:
         self.completed: list[TokenRange] = []
         self.others: list[RunEnd] = []
         self.reserved: list[Token] = []
-        self.doubted: dict[Token, RunEnd] = {}
+        self.unsettled: dict[Token, RunEnd] = {}
         self.expectations = Expectations()
         self._pending = PendingJobs()
         self._withheld: list[Token] = []
@@ -95,7 +95,7 @@ class PoolJobs:
                 or len(job.body) > FRAME_MAX_BYTES):
             return None
         for link in links:
-            if not link.work.held and not link.work.kept and link.work.slots > 0 and link.takes:
+            if not link.work.held and not link.work.kept and link.work.slots > 0 and link.accepts_jobs:
                 timeout_s = job.timeout_s or self.timeout_s
                 expected_s = self.expectations.of(job.name) or UNKNOWN
                 self._unfit(link.work.give([(assigned, expected_s, timeout_s)], self.timeout_s))
@@ -115,7 +115,7 @@ class PoolJobs:
             kept = {token for link in links for token in link.work.kept}
             self.reserved += [token for token in self._withheld if token in kept]
             self._withheld.clear()
-        open_links = [link for link in links if link.takes] if self._pending.ready(suspect=suspect) else []
+        open_links = [link for link in links if link.accepts_jobs] if self._pending.ready(suspect=suspect) else []
         if not open_links:
             return []
         batches: dict[int, list[Waiting]] = {}
@@ -232,7 +232,7 @@ class PoolJobs:
         self.collect(link)
         entries = {entry.number: entry for entry in link.work.jobs.each()}
         starts = {entry.number: start_s for entry, start_s in link.work.runs()}
-        verdict = fates(
+        verdict = death_outcomes(
             link.work.states(), overran=link.work.overran, cancelled=link.work.cancelled,
             interrupted=link.killed_for == "stop" or (maybe_stop and self.holding),
             displaced=link.killed_for == "cancel",
@@ -240,7 +240,7 @@ class PoolJobs:
         self.completed += [entries[index].tokens for index in verdict.completed]
         waiting = ranges_of(entries[index].job for index in verdict.waiting) + link.work.take_kept()
         cancelled = [entries[index].token for index in verdict.waiting if index in link.work.cancelled]
-        how = f"was killed: {link.killed_for}" if link.killed_for.startswith(OUTGROWN) else how_it_ended(status)
+        how = f"was killed: {link.killed_for}" if link.killed_for.startswith(OVER_MEMORY) else how_it_ended(status)
         has_crashed = how.endswith(_CRASHES) or (status or 0) >= _CRASH_CODES
         stack = crash_traceback(link.outputs[-1].crash_report, _OWN_FRAMES) if has_crashed and link.outputs else ""
         for index, kind in verdict.ended:
@@ -249,7 +249,7 @@ class PoolJobs:
             error = _death_error(kind, how, entries[index].piece.timeout_s, link.memory.steps_of(index), stack)
             end = RunEnd(entries[index].token, kind, error, duration_s=duration_s)
             if maybe_stop and kind is EndKind.CHILD_DIED:
-                self.doubted[end.token] = end
+                self.unsettled[end.token] = end
             else:
                 self.others.append(end)
         self.accept_again(waiting, cancelled)
@@ -258,7 +258,7 @@ class PoolJobs:
 
     def settle(self, tokens: Iterable[Token]) -> None:
         """Charge these deaths to their jobs, now that the node is known not to be stopping."""
-        self.others += [self.doubted.pop(token) for token in tokens if token in self.doubted]
+        self.others += [self.unsettled.pop(token) for token in tokens if token in self.unsettled]
 
     def cancel_waiting(self, token: Token) -> bool:
         """Cancel a pending job, and return True if it was pending."""
@@ -270,8 +270,8 @@ class PoolJobs:
     def hold(self, links: Iterable[ProcessLink]) -> None:
         """Stop starting jobs, and release the waiting ones."""
         self.holding = True
-        self.others += [end._replace(kind=EndKind.INTERRUPTED, error=_INTERRUPTED) for end in self.doubted.values()]
-        self.doubted.clear()
+        self.others += [end._replace(kind=EndKind.INTERRUPTED, error=_INTERRUPTED) for end in self.unsettled.values()]
+        self.unsettled.clear()
         self._not_started(self._pending.clear())
         for link in links:
             self._not_started(link.work.take_back())
@@ -301,9 +301,9 @@ class PoolJobs:
 
     def drop(self) -> int:
         """Discard the pending jobs and the unsettled deaths, and return their number."""
-        doubted = len(self.doubted)
-        self.doubted.clear()
-        return doubted + sum(len(assigned.bodies) for assigned in self._pending.clear())
+        unsettled = len(self.unsettled)
+        self.unsettled.clear()
+        return unsettled + sum(len(assigned.bodies) for assigned in self._pending.clear())
 
     def _not_started(self, ranges: Iterable[AssignedRange]) -> None:
         self.others += [RunEnd(token, EndKind.NOT_STARTED) for assigned in ranges for token in assigned.tokens.each()]

@@ -9,7 +9,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.shared_memory import MASK, RING
-from callboard.core.execution.child_death import SlotState
+from callboard.core.execution.process_death import SlotState
 from callboard.core.records import Token, TokenRange
 
 if TYPE_CHECKING:
@@ -125,8 +125,8 @@ class ProcessJobs:
     def take_back(self, span: Span) -> None:
         """Mark jobs as revoked. Their positions stay occupied."""
         at, piece = span.number & MASK, span.piece
-        ghost = Piece(piece.first, piece.jobs, piece.assigned, piece.expected_s, piece.timeout_s, taken_back=True)
-        self._pieces[at : at + span.jobs] = [ghost] * span.jobs
+        revoked = Piece(piece.first, piece.jobs, piece.assigned, piece.expected_s, piece.timeout_s, taken_back=True)
+        self._pieces[at : at + span.jobs] = [revoked] * span.jobs
 
     def one(self, index: int) -> Span | None:
         """Return the job with this index, or None if it no longer has a position."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.backends.executors.options import MIB
-from callboard.backends.executors.pools.pool_jobs import OUTGROWN
+from callboard.backends.executors.pools.pool_jobs import OVER_MEMORY
 from callboard.backends.system import LINUX, block_allocations, used_bytes
 
 if TYPE_CHECKING:
@@ -93,7 +93,7 @@ class MemoryWatch:
                                     child_memory_max_mb=self._limit_bytes // MIB)
             self._context.host.io_loop.call(self._context.deliver)
         elif block is None or used > block.kill_at_bytes:
-            self._kill(self._link, f"{OUTGROWN} {self._limit_bytes // MIB:,} MiB (child_memory_max_mb)")
+            self._kill(self._link, f"{OVER_MEMORY} {self._limit_bytes // MIB:,} MiB (child_memory_max_mb)")
         return ceiling - used
 
 

@@ -32,7 +32,7 @@ class ProcessStarts:
         taken = {link.start.slot for link in self._context.links}
         return [slot for slot in range(slots) if slot not in taken][: max(slots - len(taken), 0)]
 
-    def hand_over(self) -> None:
+    def start_replacements(self) -> None:
         """Let each waiting replacement run its hooks, once the process that had its slot has exited."""
         links = self._context.links
         for link in links:

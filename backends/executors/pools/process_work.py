@@ -11,8 +11,8 @@ from callboard.backends.executors.pools.process_jobs import Piece, ProcessJobs, 
 from callboard.backends.executors.shared_memory import MASK, REVOKED, SharedState
 from callboard.backends.executors.wire import BATCH_MAX_BYTES, ToProcess, frame
 from callboard.core.errors import QueueError
-from callboard.core.execution.child_death import SlotState
 from callboard.core.execution.placement import UNKNOWN, ProcessLoad
+from callboard.core.execution.process_death import SlotState
 from callboard.core.records import Token, TokenRange
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ class ProcessWork:
         stalled: Its running jobs take longer than expected, so no more are queued behind them.
         warned: The time at which each job, by index, was interrupted for its time limit or a cancellation.
         overran, cancelled: The indices of jobs for which it is killed if they keep running.
-        garbled: Its shared memory is inconsistent, so a job must have overwritten it.
+        is_corrupt: Its shared memory is inconsistent, so a job must have overwritten it.
         revoked: Unstarted jobs with a lower index are revoked.
         unskipped: The number of revoked jobs that the worker process has yet to skip.
     """
@@ -64,7 +64,7 @@ class ProcessWork:
         self.warned: dict[int, float] = {}
         self.overran: set[int] = set()
         self.cancelled: set[int] = set()
-        self.garbled = False
+        self.is_corrupt = False
         self.revoked = 0
         self.unskipped = 0
         self._work_s = 0.0
@@ -188,7 +188,7 @@ class ProcessWork:
         if _PASSED in states:
             marked = in_order(starmap(Span, spans(states, _PASSED)))
             passed += [span for span in marked if span.number < self.revoked]
-            self.garbled = self.garbled or len(passed) < len(marked)
+            self.is_corrupt = self.is_corrupt or len(passed) < len(marked)
         return completed, returned, passed
 
     def states(self) -> dict[int, int]:

@@ -48,7 +48,7 @@ _FROM_PROCESSES: Final = frozenset({
 
 
 class WorkerProcesses:
-    """A pool's worker processes. Use with the pool's lock and, except for `wanted` and `able`, in the I/O thread.
+    """A pool's worker processes. Use with its lock and, except for `wanted` and `ready_slots`, in the I/O thread.
 
     Attributes:
         links: All worker processes, including dead ones whose jobs are not yet handled.
@@ -76,7 +76,7 @@ class WorkerProcesses:
         return 0 if self.stopping else min(self.slots, 1) if self._single else self.slots
 
     @property
-    def able(self) -> int:
+    def ready_slots(self) -> int:
         """The number of slots that may be given jobs."""
         return 0 if self.stopping else min(self.slots, self.starts.ready.count)
 
@@ -103,12 +103,12 @@ class WorkerProcesses:
                 if not (link.ending or link.given_up or link.killed_for):
                     link.draining = False
                     active.append(link)
-            for link in sorted(active, key=_worth)[: max(len(active) - wanted, 0)]:
+            for link in sorted(active, key=_shrink_order)[: max(len(active) - wanted, 0)]:
                 link.draining = True
                 context.jobs.accept_again(link.work.take_back())
             for link in list(self.links):
                 self._end_if_empty(link)
-            self.starts.hand_over()
+            self.starts.start_replacements()
             self._make(wanted - sum(1 for link in self.links if _active(link)))
             self.starts.count(self.slots)
             context.place()
@@ -179,7 +179,7 @@ class WorkerProcesses:
         link.socket.writer = lambda: self._flush(link)
         self.links.append(link)
 
-        def tell(stream: str, lines: list[str], dropped: int) -> None:
+        def on_output(stream: str, lines: list[str], dropped: int) -> None:
             token, job = link.outputs[stream == "stderr"].owner if link.outputs else owner_in(b"")
             for line in lines:
                 context.log_event("job.output", link, token, stream=stream, line=line, **job)
@@ -187,7 +187,7 @@ class WorkerProcesses:
                 context.log_event("job.output_dropped", link, token, lines=dropped, **job)
             context.host.io_loop.call(context.deliver)
 
-        link.read_output(context.host.clock, options.output_lines_per_s, options.output_line_max, tell)
+        link.read_output(context.host.clock, options.output_lines_per_s, options.output_line_max, on_output)
         marker = new_marker(link.memory)
         for output in link.outputs:
             output.marker = marker
@@ -217,7 +217,7 @@ class WorkerProcesses:
         with context.lock:
             if link.dead:
                 return
-            self._last_words(link)
+            self._read_last_frames(link)
             for output in link.outputs:  # it may end with the report of a crash
                 output.close()
             for span, _ in link.work.runs():
@@ -231,7 +231,7 @@ class WorkerProcesses:
             if refusal:
                 self._refused(refusal, link.standby_for)
             else:
-                self._tell_end(link, status)
+                self._log_exit(link, status)
                 if not link.ready and (link.start.error or not (link.ending or link.killed_for)):
                     self.starts.ready.failed(link.start.error or f"the last one {how_it_ended(status)}")
             self._count_crash(link)
@@ -244,34 +244,34 @@ class WorkerProcesses:
     def _settle_later(self) -> None:
         """Delay the outcomes of jobs that a node shutdown may have killed, until a shutdown would be known."""
         context = self._context
-        doubted = tuple(context.jobs.doubted)
+        unsettled = tuple(context.jobs.unsettled)
 
         def settle() -> None:
             with context.lock:
-                context.jobs.settle(doubted)
+                context.jobs.settle(unsettled)
             context.deliver()
 
-        if doubted:
+        if unsettled:
             context.host.io_loop.later(context.host.clock.boot_s() + _STOP_ACK_S, settle)
 
-    def _tell_end(self, link: ProcessLink, status: int | None) -> None:
+    def _log_exit(self, link: ProcessLink, status: int | None) -> None:
         if link.killed_for:
             return  # logged when it was killed
-        if not (link.ending or (link.recycle and status == 0)):  # a spoilt single-job worker process exits by itself
+        if not (link.ending or (link.recycle and status == 0)):  # a tainted single-job worker process exits by itself
             self._context.log_event("child.died", link, status=how_it_ended(status))
         elif link.recycle:
             self._context.log_event("child.recycled", link, jobs=link.work.ended, rss_mb=link.rss.last_bytes // MIB)
         else:
             self._context.log_event("child.ended", link, jobs=link.work.ended)
 
-    def _last_words(self, link: ProcessLink) -> None:
+    def _read_last_frames(self, link: ProcessLink) -> None:
         """Process the frames left in a dead worker process's socket. No writer can remain, so this terminates."""
         gone = False
         try:
             while not gone:
                 frames, gone = link.socket.read()
                 for kind, *rest in frames:
-                    self._obey(link, kind, rest)
+                    self._handle(link, kind, rest)
                 gone = gone or not frames
             for end in link.last_ends or ():
                 self._context.jobs.ended(link, end)
@@ -300,7 +300,7 @@ class WorkerProcesses:
             try:
                 frames, gone = link.socket.read()
                 for kind, *rest in frames:
-                    self._obey(link, kind, rest)
+                    self._handle(link, kind, rest)
             except CodecError as error:
                 self.kill(link, f"protocol: {error}")
                 gone = True
@@ -314,11 +314,11 @@ class WorkerProcesses:
             if link.work.held:
                 context.attend(link)
             self.checked(link)
-            later = link.polls.poll_soon and context.hurries(link) and context.only_completed
+            later = link.polls.poll_soon and context.prefers_polls(link) and context.only_completed
         if not later:  # else the next poll delivers these outcomes
             context.deliver()
 
-    def _obey(self, link: ProcessLink, kind: int, rest: list[Any]) -> None:
+    def _handle(self, link: ProcessLink, kind: int, rest: list[Any]) -> None:
         """Handle a frame, with the lock held. Raises CodecError."""
         jobs = self._context.jobs
         if kind == FromProcess.WAKE and len(rest) == 1:
@@ -445,7 +445,7 @@ class WorkerProcesses:
     def checked(self, link: ProcessLink) -> None:
         """Check, after jobs have ended, whether a worker process should be killed, recycled or stopped."""
         options = self._context.host.options
-        if link.work.garbled:
+        if link.work.is_corrupt:
             self.kill(link, "protocol: it skipped a job that had not been recalled")
         elif link.given_up:
             left = {entry.number for entry in link.work.jobs.each()}
@@ -453,7 +453,7 @@ class WorkerProcesses:
                 self.kill(link, "overrun")
         elif link.work.ended and not link.recycle and not link.draining:  # before its first job, a new one is no better
             old = link.work.ended >= options.jobs_max(single=self._single)
-            if old or self._fat(link):
+            if old or self._has_grown(link):
                 link.recycle = True
                 self._context.host.io_loop.call(self.tend)
         if link.draining:
@@ -470,7 +470,7 @@ class WorkerProcesses:
             if other.standby_for is link:
                 other.standby_for = None
 
-    def _fat(self, link: ProcessLink) -> bool:
+    def _has_grown(self, link: ProcessLink) -> bool:
         """Return True if a process has grown too much. Warn if its first jobs did that, as they will in the next."""
         now_s = self._context.host.clock.boot_s()
         is_full = link in self._memory and self._memory[link].is_full
@@ -487,7 +487,7 @@ class WorkerProcesses:
         return True
 
 
-def _worth(link: ProcessLink) -> tuple[bool, int, int]:
+def _shrink_order(link: ProcessLink) -> tuple[bool, int, int]:
     """Return a key by which the worker processes that a shrinking pool ends come first."""
     return link.ready, link.work.held, -(link.start.slot or 0)
 

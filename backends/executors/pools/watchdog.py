@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from callboard.core.records import Token
 
 _EXTENDED_POLL_S: Final = 1.0
-_SURE_S: Final = 0.001
+_MARGIN_S: Final = 0.001
 """The margin after a stall threshold at which the poll is scheduled, so that it finds the threshold passed."""
 
 
@@ -72,10 +72,10 @@ class Watchdog:
                 seen.append((link, runs))
             context.place()
             for link, runs in seen:
-                self._see_to(link, runs, now_s)
+                self._enforce_limits(link, runs, now_s)
         context.deliver()
 
-    def _see_to(self, link: ProcessLink, runs: list[tuple[Span, float]], now_s: float) -> None:
+    def _enforce_limits(self, link: ProcessLink, runs: list[tuple[Span, float]], now_s: float) -> None:
         """Stop jobs that have overrun, and schedule the next poll."""
         context = self._context
         late = any(start_s + entry.piece.timeout_s <= now_s for entry, start_s in runs)
@@ -93,16 +93,16 @@ class Watchdog:
         next_s = [] if decision.next_s is None else [decision.next_s]
         if extra_s:  # a step that ends early gives the rest of its time back
             next_s.append(now_s + _EXTENDED_POLL_S)
-        if context.hurries(link):
+        if context.prefers_polls(link):
             context.poll_soon(link)
         elif link.work.held > len(runs) and not link.work.stalled:
             # what runs may have stalled long ago: then another job has ended, and its frame is still to be read
-            next_s += [max([now_s + AHEAD_MAX_S, *map(_stalled_s, runs)]) + _SURE_S]
+            next_s += [max([now_s + AHEAD_MAX_S, *map(_stalled_s, runs)]) + _MARGIN_S]
         if next_s:
-            self._at(link, min(next_s))
+            self._poll_at(link, min(next_s))
         self._processes.checked(link)
 
-    def _at(self, link: ProcessLink, due_s: float) -> None:
+    def _poll_at(self, link: ProcessLink, due_s: float) -> None:
         """Schedule a poll at this time, unless an earlier one is scheduled, which will schedule the next."""
         if link.polls.limit is not None and link.polls.limit.call is not None:
             if link.polls.limit.due_s <= due_s:

@@ -28,7 +28,7 @@ def raising(due: Sequence[tuple[float, type[BaseException] | Callable[[Interrupt
         yield
         return
     begun_s, over, lock = time.monotonic(), threading.Event(), threading.Lock()
-    with _way_in() as interrupt:
+    with _interrupter() as interrupt:
         def watch() -> None:
             for after_s, kind in due:
                 over.wait(begun_s + after_s - time.monotonic())
@@ -51,7 +51,7 @@ def raising(due: Sequence[tuple[float, type[BaseException] | Callable[[Interrupt
 
 
 @contextmanager
-def _way_in() -> Generator[Interrupt]:
+def _interrupter() -> Generator[Interrupt]:
     """Yield a function that raises in this thread. It uses a signal if possible, which also ends blocking calls."""
     send: Any = known(signal, "pthread_kill").get("pthread_kill")
     if _SIGNAL is None or send is None or threading.current_thread() is not threading.main_thread():
@@ -59,17 +59,17 @@ def _way_in() -> Generator[Interrupt]:
 
         yield interrupter()
         return
-    coming: list[type[BaseException]] = []
+    pending: list[type[BaseException]] = []
     thread = threading.get_ident()
 
     def on_signal(number: int, frame: Any) -> None:
-        if coming:
-            raise coming.pop()
+        if pending:
+            raise pending.pop()
         if callable(before):  # a limit around this one
             before(number, frame)
 
     def interrupt(kind: type[BaseException]) -> None:
-        coming.append(kind)
+        pending.append(kind)
         send(thread, _SIGNAL)
 
     before: Any = signal.signal(_SIGNAL, on_signal)

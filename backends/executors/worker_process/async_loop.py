@@ -27,7 +27,7 @@ from callboard.backends.executors.shared_memory import (
 )
 from callboard.backends.executors.wire import ToProcess
 from callboard.backends.executors.worker_process.base import COMPLETED, NOT_STARTED, STARTED, WorkerProcess
-from callboard.backends.executors.worker_process.output import break_down
+from callboard.backends.executors.worker_process.output import exit_on_bug
 from callboard.backends.interpreter.process_state import running_loop, set_running_loop, surroundings
 from callboard.backends.interpreter.statements import interrupt_statements, limit_behind
 from callboard.backends.interpreter.thread_interrupt import Target
@@ -68,8 +68,8 @@ class AsyncProcess(WorkerProcess):
         asyncio.set_event_loop(self._loop)
         super().start(inherited)
         if running_loop() is not None:
-            self._tell_failed(RuntimeError("the app's start has left an event loop running, as Playwright's sync API "
-                                           "does: use its async API, or the process executor"))
+            self._report_failure(RuntimeError("the app's start has left an event loop running, as Playwright's sync "
+                                              "API does: use its async API, or the process executor"))
             os._exit(NOT_STARTED)
 
     def builtin_hooks(self) -> tuple[list[Callable[..., Any]], list[Callable[..., Any]]]:
@@ -82,13 +82,13 @@ class AsyncProcess(WorkerProcess):
             return self._loop.run_until_complete(self._loop.create_task(_awaited(awaitable), context=context))
         ended: Future[Any] = Future()
 
-        async def tell() -> None:
+        async def resolve() -> None:
             try:
                 ended.set_result(await awaitable)
             except BaseException as error:  # noqa: BLE001 - it is raised in the thread that waits
                 ended.set_exception(error)
 
-        begin = functools.partial(self._loop.create_task, tell(), context=context or copy_context())
+        begin = functools.partial(self._loop.create_task, resolve(), context=context or copy_context())
         self._loop.call_soon_threadsafe(begin)
         return ended.result()
 
@@ -100,7 +100,7 @@ class AsyncProcess(WorkerProcess):
         self._report_pending = False
         self._ended = False
         self._threads = ThreadPoolExecutor(SLOTS_MAX, "slot")  # it starts them on demand
-        self.channel.nudge = self._nudge
+        self.channel.request_drain = self._request_drain
         self._resize(self.settings.slots)
         if WINDOWS:
             threading.Thread(target=self._listen, name="callboard-listen", daemon=True).start()
@@ -128,7 +128,7 @@ class AsyncProcess(WorkerProcess):
             self._loop.call_soon_threadsafe(take)
             taken.wait()
 
-    def _nudge(self) -> None:
+    def _request_drain(self) -> None:
         if threading.current_thread() is threading.main_thread():
             self.channel.drain()
         else:
@@ -200,7 +200,7 @@ class AsyncProcess(WorkerProcess):
                 fence()
             if index < words[REVOKED] or now_ns > words[LEASE]:
                 words[slot.at + INDEX] = 0
-                self.pass_over(index)
+                self.skip(index)
                 continue
             self._busy[slot.number] = free.pop()
             context = copy_context()
@@ -221,7 +221,7 @@ class AsyncProcess(WorkerProcess):
                 raised = unjudged(run, error)
             self._end(slot, batch, index, self.finish(run, raised), now_ns)
         except Exception:  # noqa: BLE001 - the job's own errors were handled above
-            break_down()
+            exit_on_bug()
 
     def _end(self, slot: Slot, batch: Batch, index: int, ending: Ending | bytes | None, started_ns: int) -> None:
         end_ns = boot_ns()
@@ -284,7 +284,7 @@ class AsyncProcess(WorkerProcess):
                 return self._plain(slot, index, run, context)
             finally:
                 slot.target.disarm()
-                self.tidy_loops(run.token)
+                self.clean_up_loops(run.token)
                 surroundings.after_job()
         except BaseException as error:  # noqa: BLE001 - the time limit may expire while an exception is classified
             slot.target.disarm()

@@ -23,13 +23,13 @@ from callboard.backends.executors.runs.job_hooks import Around
 from callboard.backends.executors.runs.job_runner import Batch, Ending, Runs, in_a_line, with_timeout_message
 from callboard.backends.executors.shared_memory import CELL_MAX_BYTES, CELL_READS, CHECK, MASK, REVOKED, SharedState
 from callboard.backends.executors.wire import READ_BYTES, FrameReader, FromProcess, ToProcess, frame
-from callboard.backends.executors.worker_process.output import Channel, Output, lose_node
+from callboard.backends.executors.worker_process.output import Channel, Output, exit_without_node
 from callboard.backends.interpreter import process_state
 from callboard.backends.interpreter.process_state import surroundings
 from callboard.backends.system import DONT_WAIT, NS, at_fork, boot_ns, fence, readable
 from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import CodecError
-from callboard.core.execution.child_death import SlotState
+from callboard.core.execution.process_death import SlotState
 from callboard.core.execution.runs import EndKind
 from callboard.core.job import job_here
 from callboard.core.records import TakenJob
@@ -125,7 +125,7 @@ class WorkerProcess:
     Attributes:
         waiting: Received jobs, in order. Any thread may take the first.
         forked: This process was forked by a job, and must never run the worker process's loop.
-        spoilt: A job has changed this process irreversibly.
+        is_tainted: A job has changed this process irreversibly.
         around: The hook wrappers for sync (False) and async (True) jobs; None if there are no hooks.
         aio: The main thread's event loop, for async jobs and hooks.
     """
@@ -142,7 +142,7 @@ class WorkerProcess:
         self.waiting: deque[Queued] = deque()
         self.reader = FrameReader()
         self.forked = False
-        self.spoilt = False
+        self.is_tainted = False
         self.around: dict[bool, Around] | None = None
         self.aio = AsyncRunner()
         output.connect(self.channel, settings.lines_per_s, settings.line_max)
@@ -164,7 +164,7 @@ class WorkerProcess:
             inherited.reopen()
             start_child(self.wait, deadline_s - boot_ns() / NS)
         except Exception as error:  # noqa: BLE001 - drivers raise what they like
-            self._tell_failed(error)
+            self._report_failure(error)
             os._exit(NOT_STARTED)
         process_state.settle_loops()
         before, behind = self.builtin_hooks()
@@ -202,13 +202,13 @@ class WorkerProcess:
 
     def stop(self) -> None:
         """Run the shutdown hooks after the last job."""
-        stop_child(self.wait, self._tell_failed)
+        stop_child(self.wait, self._report_failure)
 
     def wait(self, awaitable: Awaitable[Any], context: Context | None = None) -> Any:
         """Run an awaitable in the main thread's event loop, blocking the thread, and return its result."""
         return self.aio.run(awaitable, context)
 
-    def _tell_failed(self, error: Exception) -> None:
+    def _report_failure(self, error: Exception) -> None:
         if isinstance(error, HookFailed):
             traceback.print_exception(error.__cause__)  # it reaches the events as output
         self.channel.log_event("child.hook_failed", None, {"error": in_a_line(error)})
@@ -238,13 +238,13 @@ class WorkerProcess:
             except BlockingIOError:
                 return []
             except OSError:
-                lose_node()
+                exit_without_node()
             if not data:
-                lose_node()
+                exit_without_node()
             try:
                 frames = self.reader.feed(data)
             except CodecError:
-                lose_node()
+                exit_without_node()
             if frames:
                 return frames
 
@@ -268,7 +268,7 @@ class WorkerProcess:
         except IndexError:  # another thread may take it at any time
             return 0
 
-    def pass_over(self, index: int) -> None:
+    def skip(self, index: int) -> None:
         """Skip a job that is already marked as started, because it was revoked or the lease has expired."""
         revoked = self.memory.words[REVOKED]
         if index >= revoked:
@@ -301,7 +301,7 @@ class WorkerProcess:
         """Report a result, or an outcome other than a plain completion. A small result is left for the node's poll."""
         memory = self.memory
         if isinstance(ending, bytes):
-            if len(ending) <= CELL_MAX_BYTES and memory.words[CHECK] == CELL_READS and not self.spoilt:
+            if len(ending) <= CELL_MAX_BYTES and memory.words[CHECK] == CELL_READS and not self.is_tainted:
                 memory.keep_result(index, duration_ns / NS, ending)
                 memory.ring_buffer[index & MASK] = RETURNED
                 return
@@ -313,19 +313,19 @@ class WorkerProcess:
     def ready(self) -> None:
         """Snapshot the process state that every job should find, and report that this worker process is ready."""
         surroundings.settle()
-        surroundings.lasts = self._lasts
+        surroundings.on_irreversible = self._on_irreversible
         self.channel.send(frame(FromProcess.READY))
 
-    def _lasts(self, what: str) -> None:
+    def _on_irreversible(self, what: str) -> None:
         job = job_here()
         self.left_behind(None if job is None else job.token, what)
 
     def left_behind(self, token: Token | None, what: str) -> None:
         """Report that a job made an irreversible change, so that the node replaces this process."""
-        self.spoilt = True
+        self.is_tainted = True
         self.channel.log_event("job.left_behind", token, {"left": what})
 
-    def tidy_loops(self, token: Token) -> None:
+    def clean_up_loops(self, token: Token) -> None:
         """Clean up event loops that a job left in the calling thread. None of ours may be running there."""
         if process_state.forget_running():
             self.left_behind(token, "an event loop that still runs")

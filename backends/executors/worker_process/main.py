@@ -30,13 +30,13 @@ def process_class(kind: str) -> Any:
     return getattr(import_module(f"callboard.backends.executors.worker_process.{module}"), name)
 
 
-def live(sock: socket.socket, memory: SharedState, sign: NodeStopSignal, settings: ProcessSettings, output: Output,
-         inherited: Inherited) -> None:
+def serve_node(sock: socket.socket, memory: SharedState, stop_signal: NodeStopSignal, settings: ProcessSettings,
+               output: Output, inherited: Inherited) -> None:
     """Serve the node until it ends this process. Never returns."""
     Barrier().join()
     _reseed()
-    sign.in_worker_process = True
-    put_up(sign)
+    stop_signal.in_worker_process = True
+    put_up(stop_signal)
     process: WorkerProcess = process_class(settings.kind)(sock, memory, settings, output)
     process.start(inherited)
     process.serve()

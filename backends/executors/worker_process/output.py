@@ -32,7 +32,7 @@ LOST_NODE: Final = 70
 """Exit status of a worker process whose socket broke."""
 
 
-def lose_node() -> NoReturn:
+def exit_without_node() -> NoReturn:
     """Exit because the node is gone or unreachable. Never returns."""
     if not LINUX:  # else its fork server kills what it leaves
         from callboard.backends.system.families import end_own_family  # noqa: PLC0415 - only needed for such systems
@@ -41,7 +41,7 @@ def lose_node() -> NoReturn:
     os._exit(LOST_NODE)
 
 
-def break_down() -> NoReturn:
+def exit_on_bug() -> NoReturn:
     """Exit on the current exception, which is a bug in callboard. Never returns.
 
     Carrying on would leave the slot's job marked as running forever, whereas the node notices an exit and logs why.
@@ -58,7 +58,7 @@ class Channel:
     def __init__(self, sock: socket.socket) -> None:
         """Take over the connected, blocking socket."""
         self.sock = sock
-        self.nudge: Callable[[], None] = self.drain
+        self.request_drain: Callable[[], None] = self.drain
         self.closed = False
         self._frames: deque[bytes] = deque()
         self._lock = threading.Lock()
@@ -71,7 +71,7 @@ class Channel:
     def post(self, data: bytes) -> None:
         """Send a frame from inside user code, where an exception may strike between any two steps."""
         self._frames.append(data)
-        self.nudge()
+        self.request_drain()
 
     def drain(self) -> None:
         """Send what has gathered."""
@@ -81,7 +81,7 @@ class Channel:
                 while frames and not self.closed:
                     self.sock.sendall(frames.popleft())
             except OSError:
-                lose_node()  # the node is gone, or a job closed our socket: no outcome can be reported
+                exit_without_node()  # the node is gone, or a job closed our socket: no outcome can be reported
             finally:
                 self._lock.release()
             if self.closed:
@@ -171,8 +171,8 @@ class Output:
         for stream, rest in lines.partial.items():
             self._emit(token, lines, stream, rest)
         with self._reporting:
-            self._tell_lines(token, lines, *lines.limit.flush())
-            self._tell_newest(token, lines)
+            self._send_lines(token, lines, *lines.limit.flush())
+            self._send_progress(token, lines)
         return True
 
     def _of(self, token: Token | None) -> _Lines:
@@ -199,29 +199,29 @@ class Output:
             lines.reports += 1
             lines.newest = fields
             if lines.reports <= self._lines_per_s:
-                self._tell_newest(token, lines)
+                self._send_progress(token, lines)
             else:
                 self._start_timer()
 
     def _start_timer(self) -> None:
         """Send what is held back when this second is over. Call with the lock held."""
         if self._timer is None:
-            timer = threading.Timer(1 - time.monotonic() % 1, self._tell_held)
+            timer = threading.Timer(1 - time.monotonic() % 1, self._send_held)
             timer.daemon = True
             with contextlib.suppress(RuntimeError):  # no thread available: the next report or the job's end sends it
                 timer.start()
                 self._timer = timer
 
-    def _tell_held(self) -> None:
+    def _send_held(self) -> None:
         with self._reporting:
             self._timer = None
             for token, lines in list(self._lines.items()):
                 self._count(token, lines)
-                self._tell_newest(token, lines)
+                self._send_progress(token, lines)
                 if lines.limit.pending:
                     self._start_timer()
 
-    def _tell_newest(self, token: Token | None, lines: _Lines) -> None:
+    def _send_progress(self, token: Token | None, lines: _Lines) -> None:
         fields, lines.newest = lines.newest, None
         if fields is not None:
             self._log_event("job.progress", token, fields)
@@ -232,7 +232,7 @@ class Output:
             fields = {**log_fields(), **lines.whose, "stream": stream, "line": text}
             with self._reporting:
                 self._count(token, lines)
-                self._tell_lines(token, lines, 0, lines.limit.admit((fields,)))
+                self._send_lines(token, lines, 0, lines.limit.admit((fields,)))
                 if lines.limit.pending:
                     self._start_timer()
 
@@ -241,9 +241,9 @@ class Output:
         now_s = int(time.monotonic())
         if now_s != lines.window_s:
             lines.window_s, lines.reports = now_s, 0
-            self._tell_lines(token, lines, *lines.limit.advance(now_s))
+            self._send_lines(token, lines, *lines.limit.advance(now_s))
 
-    def _tell_lines(self, token: Token | None, lines: _Lines, dropped: int, kept: Sequence[dict[str, Any]]) -> None:
+    def _send_lines(self, token: Token | None, lines: _Lines, dropped: int, kept: Sequence[dict[str, Any]]) -> None:
         if dropped:
             self._log_event("job.output_dropped", token, {**lines.whose, "lines": dropped})
         for fields in kept:

@@ -45,10 +45,10 @@ class SingleJobProcess(WorkerProcess):
         self._markers = MarkerWriter(self.memory)
         self.runs.before_program = self._markers.begin
         self.output.only_run = lambda: slot.run
-        self.channel.nudge = self._post
+        self.channel.request_drain = self._post
         signal.signal(SOFT_SIGNAL, self._on_signal)
         self.ready()
-        while not self.spoilt:  # else it exits with its subprocesses, and another worker process gets its jobs
+        while not self.is_tainted:  # else it exits with its subprocesses, and another worker process gets its jobs
             frames = self.receive(wait=False)
             if not frames:
                 self.account.report()
@@ -72,8 +72,8 @@ class SingleJobProcess(WorkerProcess):
             self.left_behind(run.token, left)
         if not _has_output():
             self.left_behind(run.token, "descriptor 1 or 2, which it closed")
-        if self._cancelled or self.spoilt:
-            self.spoilt = self._slot.pauses = True
+        if self._cancelled or self.is_tainted:
+            self.is_tainted = self._slot.pauses = True
 
     def retire_if_needed(self, run: Run) -> None:
         """See `WorkerProcess`. Here the threads and tasks of a job without steps count, too."""
@@ -87,7 +87,7 @@ class SingleJobProcess(WorkerProcess):
             if leftovers.helpers or self.aio.has_tasks:
                 leftovers.reason = leftovers.reason or "a thread or task that ran when it was stopped"
         super().retire_if_needed(run)
-        self._slot.pauses = self.spoilt
+        self._slot.pauses = self.is_tainted
 
     def _post(self) -> None:
         """Send frames from user code, deferring the time limit meanwhile."""

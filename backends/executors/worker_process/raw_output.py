@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 _READ_BYTES: Final = 64 << 10
 _READS_MAX: Final = 16
 """The maximum reads per turn, 1 MiB in total."""
-_REST_S: Final = 0.010
+_PAUSE_S: Final = 0.010
 """The pause after a pipe floods, which limits the node's time on it to a few per cent."""
 _MARKER_MAX_BYTES: Final = 1_024
 _LAST_S: Final = 0.5
@@ -41,9 +41,9 @@ class RawOutput:
 
     def __init__(
         self, fd: int, io_loop: IoLoop, clock: Clock, lines_per_s: int, line_max: int,
-        tell: Callable[[list[str], int], None],
+        on_output: Callable[[list[str], int], None],
     ) -> None:
-        """Take over the pipe's reading end; `tell` gets lines and the number of dropped ones."""
+        """Take over the pipe's reading end; `on_output` gets lines and the number of dropped ones."""
         self._fd = fd
         self._io_loop = io_loop
         self._clock = clock
@@ -51,7 +51,7 @@ class RawOutput:
         self._lock = threading.Lock()  # ThreadedOutput reads in its own thread, and its timer runs in the I/O thread
         self._awaits_second = False
         self._line_max = line_max
-        self._tell = tell
+        self._on_output = on_output
         self._rest = self.marker = self.crash_report = b""
         self.owner = owner_in(b"")
         self._redraws = Redraws()
@@ -83,7 +83,7 @@ class RawOutput:
                 return
             self._take(data)
         self._io_loop.watch(self._fd, None)
-        self._timer = self._io_loop.later(self._clock.boot_s() + _REST_S, self.start)
+        self._timer = self._io_loop.later(self._clock.boot_s() + _PAUSE_S, self.start)
 
     def close(self) -> None:
         """Read and deliver the remaining output, and close the pipe. Idempotent."""
@@ -125,8 +125,8 @@ class RawOutput:
     def _pass(self, lines: Sequence[bytes]) -> None:
         with self._lock:
             now_s = self._clock.boot_s()
-            self._tell_lines(*self._limit.advance(now_s))
-            self._tell_lines(0, self._limit.admit(lines))
+            self._send_lines(*self._limit.advance(now_s))
+            self._send_lines(0, self._limit.admit(lines))
             if self._limit.pending and not self._awaits_second:
                 self._awaits_second = True
                 self._io_loop.call(lambda: self._io_loop.later(int(now_s) + 1, self._second_over))
@@ -139,13 +139,13 @@ class RawOutput:
         if self._rest:
             self._split(self._rest + b"\n")
         with self._lock:
-            self._tell_lines(*self._limit.flush())
+            self._send_lines(*self._limit.flush())
 
-    def _tell_lines(self, dropped: int, lines: Sequence[bytes]) -> None:
+    def _send_lines(self, dropped: int, lines: Sequence[bytes]) -> None:
         if dropped:
-            self._tell([], dropped)
+            self._on_output([], dropped)
         if lines:
-            self._tell([plain_line(line[: self._line_max]) for line in lines], 0)
+            self._on_output([plain_line(line[: self._line_max]) for line in lines], 0)
 
 
 class ThreadedOutput(RawOutput):
@@ -165,7 +165,7 @@ class ThreadedOutput(RawOutput):
             read_bytes += len(data)
             if read_bytes >= _READS_MAX * _READ_BYTES:
                 read_bytes = 0
-                time.sleep(_REST_S)  # a flood must not keep the GIL from the node
+                time.sleep(_PAUSE_S)  # a flood must not keep the GIL from the node
         self._finish()
         os.close(fd)
 

@@ -71,7 +71,7 @@ class Slot:
                 fence()
             if index < words[REVOKED] or now_ns > words[LEASE]:
                 words[index_at] = 0
-                process.pass_over(index)
+                process.skip(index)
                 now_ns = boot_ns()
                 continue
             ending = self._one(batch, index, data, now_ns)
@@ -113,7 +113,7 @@ class Slot:
             target.disarm()
             raised = unjudged(run, error)
         if any_left():
-            self._process.tidy_loops(run.token)
+            self._process.clean_up_loops(run.token)
         self._tidy(run)
         self.run = None
         if raised is None and run.made is None and not run.has_logged:

@@ -9,7 +9,7 @@ from callboard.backends.executors.runs.aio import AsyncRunner
 from callboard.backends.executors.shared_memory import RECEIVED
 from callboard.backends.executors.wire import ToProcess
 from callboard.backends.executors.worker_process.base import WorkerProcess
-from callboard.backends.executors.worker_process.output import break_down
+from callboard.backends.executors.worker_process.output import exit_on_bug
 from callboard.backends.executors.worker_process.slot import Slot
 from callboard.backends.interpreter.process_state import surroundings
 from callboard.backends.interpreter.statements import interrupt_statements
@@ -36,7 +36,7 @@ class ThreadProcess(WorkerProcess):
         self._wakeup = ThreadWakeup(self.next_index, lambda: self._surplus > 0)
         self._lock = threading.Lock()
         waker = Waker()
-        self.channel.nudge = waker.notify
+        self.channel.request_drain = waker.notify
         self._resize(self.settings.slots)
         wait = waiting_for(self.channel.sock, waker)
         self.ready()
@@ -50,7 +50,7 @@ class ThreadProcess(WorkerProcess):
             for kind, *rest in self.receive(wait=False):
                 if kind == ToProcess.RUN:
                     self.take(*rest)
-                    self._wakeup.call()
+                    self._wakeup.wake_one()
                 elif kind == ToProcess.LIMIT:
                     self._limit(*rest)
                 elif kind == ToProcess.GIVEN_UP:
@@ -74,7 +74,7 @@ class ThreadProcess(WorkerProcess):
             self._wakeup.size = len(self._slots)
             for slot in self._slots.values():
                 slot.pauses = self._surplus > 0
-        self._wakeup.call()
+        self._wakeup.wake_one()
 
     def _limit(self, index: int) -> None:
         """Raise TimeLimitExceeded in a job that has overrun."""
@@ -90,18 +90,18 @@ class ThreadProcess(WorkerProcess):
 
     def _work(self, slot: Slot) -> None:
         """Run a slot's thread."""
-        wakeup, wake_lock, called = self._wakeup, no_subscription(), False
+        wakeup, wake_lock, was_woken = self._wakeup, held_lock(), False
         slot.target.arm(0)
         try:
             while not self._leaves(slot):
-                if not slot.work(wakeup.came if called else None) and called:
-                    wakeup.came()
+                if not slot.work(wakeup.acknowledge if was_woken else None) and was_woken:
+                    wakeup.acknowledge()
                 self.account.report()
-                called = wakeup.rest(wake_lock)
+                was_woken = wakeup.wait(wake_lock)
         except BaseException:  # noqa: BLE001 - jobs' own exceptions were handled before
-            break_down()
-        if called:
-            wakeup.came()
+            exit_on_bug()
+        if was_woken:
+            wakeup.acknowledge()
         slot.aio.close()
 
     def _leaves(self, slot: Slot) -> bool:
@@ -123,7 +123,7 @@ class ThreadProcess(WorkerProcess):
 # it wakes the next once it has a job. If the others are making quick progress without it, it stands by until they slow
 # down.
 
-def no_subscription() -> threading.Lock:
+def held_lock() -> threading.Lock:
     """Return a held lock, which is released to wake the thread that waits on it."""
     wake_lock = threading.Lock()
     wake_lock.acquire()
@@ -137,46 +137,46 @@ class ThreadWakeup:
         size: The total number of threads.
     """
 
-    def __init__(self, next_index: Callable[[], int], needless: Callable[[], bool]) -> None:
+    def __init__(self, next_index: Callable[[], int], has_surplus: Callable[[], bool]) -> None:
         """Take two callbacks: for the first waiting job's index (or 0), and for whether a thread should exit."""
         self.size = 0
         self._next_index = next_index
-        self._needless = needless
+        self._has_surplus = has_surplus
         self._lock = threading.Lock()
-        self._resting: list[threading.Lock] = []
-        self._called = False
+        self._idle: list[threading.Lock] = []
+        self._is_waking = False
         self._seen = (0, 0)  # the next index, and when it was observed
-        self._nap = no_subscription()
+        self._standby_lock = held_lock()
 
-    def call(self) -> None:
+    def wake_one(self) -> None:
         """Wake one thread if there is work. Pick the most recently active, which is still in the CPU caches."""
         with self._lock:
-            if self._resting and not self._called and ((index := self._next_index()) or self._needless()):
-                self._called, self._seen = True, (index, boot_ns())
-                self._nap.acquire(blocking=False)
-                self._resting.pop().release()
+            if self._idle and not self._is_waking and ((index := self._next_index()) or self._has_surplus()):
+                self._is_waking, self._seen = True, (index, boot_ns())
+                self._standby_lock.acquire(blocking=False)
+                self._idle.pop().release()
 
-    def came(self) -> None:
+    def acknowledge(self) -> None:
         """Report that the woken thread has taken a job or found none, and wake the next."""
-        self._called = False
-        self.call()
+        self._is_waking = False
+        self.wake_one()
 
-    def rest(self, wake_lock: threading.Lock) -> bool:
-        """Wait until there is work. Return True if this thread was woken, in which case it must call `came`."""
+    def wait(self, wake_lock: threading.Lock) -> bool:
+        """Wait until there is work. Return True if this thread was woken, in which case it must call `acknowledge`."""
         with self._lock:
-            if self._next_index() or self._needless():
+            if self._next_index() or self._has_surplus():
                 return False
-            self._resting.append(wake_lock)
-            if self._nap.locked():  # a thread that stands by must not count on this one
-                self._nap.release()
+            self._idle.append(wake_lock)
+            if self._standby_lock.locked():  # a thread that stands by must not count on this one
+                self._standby_lock.release()
         wake_lock.acquire()
-        while self._others_get_on():
-            self._nap.acquire(timeout=_STAND_BY_S)
+        while self._others_keep_up():
+            self._standby_lock.acquire(timeout=_STAND_BY_S)
         return True
 
-    def _others_get_on(self) -> bool:
+    def _others_keep_up(self) -> bool:
         (before, before_ns), index = self._seen, self._next_index()
-        if not before or index - before < QUICK_JOBS_MIN or len(self._resting) + 1 >= self.size:
+        if not before or index - before < QUICK_JOBS_MIN or len(self._idle) + 1 >= self.size:
             return False
         now_ns = boot_ns()
         self._seen = index, now_ns

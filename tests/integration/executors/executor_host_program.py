@@ -13,7 +13,7 @@ from executor_kit import running
 def main() -> None:
     kind, started, never, how, *rests = sys.argv[1:]
     if rests:
-        import_module("callboard.backends.executors.hosts.fork_host").REST_S = (0.0, 0.0)  # Linux alone has it
+        import_module("callboard.backends.executors.hosts.fork_host").UNLOAD_AFTER_S = (0.0, 0.0)  # Linux alone has it
     with running(kind, slots=2) as rig:
         rig.start("grandchildren", path=started, gate_path=never, how=how)
         Path(f"{started}.host").write_text(f"{rig.host.fork_server_pid}\n")

@@ -149,7 +149,7 @@ def test_rest_of_an_assignment_does_not_start_after_the_lease_expires(rig, log):
 
 
 def test_a_death_cuts_it_and_loses_no_result(rig, log, monkeypatch):
-    monkeypatch.setattr(PoolContext, "hurries", lambda _, child: child.work.held > child.work.slots)
+    monkeypatch.setattr(PoolContext, "prefers_polls", lambda _, child: child.work.held > child.work.slots)
     monkeypatch.setattr(watchdog.Watchdog, "poll", lambda *_: None)  # results are left to a look that never comes
     (dying,), reads = rig.pool.processes.links, WorkerProcesses._on_readable
     monkeypatch.setattr(WorkerProcesses, "_on_readable",
@@ -164,7 +164,7 @@ def test_a_death_cuts_it_and_loses_no_result(rig, log, monkeypatch):
 def test_small_results_need_no_frame_unless_their_job_sent_one(rig, log, monkeypatch):
     framed, real = [], PoolJobs.ended
     monkeypatch.setattr(PoolJobs, "ended", lambda *given: framed.append(given[2][-2]) or real(*given))
-    monkeypatch.setattr(PoolContext, "hurries", lambda _, child: child.work.held > 0)
+    monkeypatch.setattr(PoolContext, "prefers_polls", lambda _, child: child.work.held > 0)
     fits = "x" * (CELL_MAX_BYTES - 4)
     assert len(encode_result(fits)) == CELL_MAX_BYTES
     cases = [("returns", 1), ("returns", fits), ("returns", fits + "x"), ("prints", 2), ("returns", {"a": [3]})]

@@ -31,14 +31,14 @@ def test_jobs_of_some_milliseconds_do_not_each_wake_the_node(rig, monkeypatch, b
     if not barrier:
         monkeypatch.setattr(rig.host._barrier, "cross", lambda: False)
     rig.run("dozes", seconds=0.005)  # what it takes is known from now on
-    reads, real = itertools.count(), WorkerProcesses._obey
+    reads, real = itertools.count(), WorkerProcesses._handle
 
     def obey(children, link, kind, rest):
         if kind == FromProcess.WAKE:
             next(reads)
         real(children, link, kind, rest)
 
-    monkeypatch.setattr(WorkerProcesses, "_obey", obey)
+    monkeypatch.setattr(WorkerProcesses, "_handle", obey)
     tokens = rig.submit(*(rig.job("dozes", seconds=0.005) for _ in range(JOBS)))
     assert rig.kinds(tokens) == [EndKind.COMPLETED] * JOBS
     assert next(reads) < JOBS / 2

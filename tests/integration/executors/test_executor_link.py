@@ -30,7 +30,7 @@ def test_unread_data_is_not_copied_repeatedly():
     with closing(ProcessLink(1, 1, loop, Barrier(), open_files())) as link:
         link.socket.writer = link.socket.flush
         frames = [bytes([number]) * MIB for number in range(12)] + [bytes([number]) * 10 for number in range(200)]
-        theirs = link.child_fds[0]
+        theirs = link.worker_fds[0]
         got = bytearray(sum(map(len, frames)))
         view, at = memoryview(got), 0
         tracemalloc.start()

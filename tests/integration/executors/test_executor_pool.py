@@ -9,7 +9,7 @@ from executor_kit import CLOCK, FAR_S, alive, lasting_hosts, lines, pids, runnin
 from kit import eventually
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.execution.child_death import SlotState
+from callboard.core.execution.process_death import SlotState
 from callboard.core.execution.runs import EndKind
 
 KINDS = ["process", "thread", "asyncio"]

@@ -21,7 +21,7 @@ from callboard.core.execution.runs import EndKind
 
 @pytest.fixture(params=["thread", "asyncio"])
 def kind(request, monkeypatch):
-    monkeypatch.setattr(fork_host, "REST_S", (0.0, 0.0))
+    monkeypatch.setattr(fork_host, "UNLOAD_AFTER_S", (0.0, 0.0))
     return request.param
 
 
@@ -108,7 +108,7 @@ def test_a_guard_that_is_killed_takes_its_child_along_and_both_are_replaced(kind
 
 
 def test_a_guard_and_its_child_that_are_found_dead_together_are_replaced(kind, monkeypatch):
-    monkeypatch.setattr(fork_host, "REST_S", (0.0, 1e6))  # a second guard would notice the dead child, too
+    monkeypatch.setattr(fork_host, "UNLOAD_AFTER_S", (0.0, 1e6))  # a second guard would notice the dead child, too
     with running(kind) as rig:
         guard, busy, dead = rests(rig), threading.Event(), threading.Event()
         (link,) = rig.pool.processes.links

@@ -23,7 +23,7 @@ def test_the_middle_of_a_burst_is_dropped_and_counted():
 def test_the_last_lines_of_a_burst_are_sent_while_the_job_goes_on(monkeypatch):
     clock, timers, events = SimpleNamespace(monotonic=lambda: 1.5), [], []
     monkeypatch.setattr(output, "time", clock)
-    monkeypatch.setattr(output.Output, "_start_timer", lambda self: timers.append(self._tell_held))
+    monkeypatch.setattr(output.Output, "_start_timer", lambda self: timers.append(self._send_held))
     captured = output.Output()
     captured.connect(SimpleNamespace(log_event=lambda _event, _token, fields: events.append(fields)), 2, 100)
     captured.write("stdout", 1, b"a\nb\nc\nd\ne\nf\n")

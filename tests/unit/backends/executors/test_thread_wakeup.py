@@ -13,46 +13,46 @@ from callboard.backends.executors.worker_process.thread_loop import (
     QUICK_JOBS_MIN,
     QUICK_NS,
     ThreadWakeup,
-    no_subscription,
+    held_lock,
 )
 
 
 @pytest.fixture
 def child(monkeypatch):
-    """Three threads, of which two rest; `looks` are the next indices that are seen, and the last one stays."""
-    made = SimpleNamespace(looks=[0], now_ns=0, step_ns=0, awake=[])
+    """Three threads, of which two rest; `indices` are the next indices that are seen, and the last one stays."""
+    made = SimpleNamespace(indices=[0], now_ns=0, step_ns=0, awake=[])
 
     def now_ns():
         made.now_ns += made.step_ns
         return made.now_ns
 
-    def rests(number):
-        made.wakeup.rest(no_subscription())
+    def idle(number):
+        made.wakeup.wait(held_lock())
         made.awake.append(number)
 
     monkeypatch.setattr(thread_loop, "boot_ns", now_ns)
-    made.wakeup = ThreadWakeup(lambda: made.looks.pop(0) if len(made.looks) > 1 else made.looks[0], lambda: False)
+    made.wakeup = ThreadWakeup(lambda: made.indices.pop(0) if len(made.indices) > 1 else made.indices[0], lambda: False)
     made.wakeup.size = 3
-    threads = [threading.Thread(target=rests, args=(number,), daemon=True) for number in range(2)]
+    threads = [threading.Thread(target=idle, args=(number,), daemon=True) for number in range(2)]
     for number, thread in enumerate(threads):
         thread.start()
-        eventually(lambda number=number: len(made.wakeup._resting) > number, 10, "it rests")
+        eventually(lambda number=number: len(made.wakeup._idle) > number, 10, "it rests")
     yield made
-    made.looks = [1]
+    made.indices = [1]
     for thread in reversed(threads):
-        made.wakeup.came()
+        made.wakeup.acknowledge()
         thread.join(10)
 
 
 def test_one_is_called_at_a_time_and_the_last_to_rest_is_the_first(child):
-    child.wakeup.call()
-    assert len(child.wakeup._resting) == 2, "nothing waits"
-    child.looks = [1]
-    child.wakeup.call()
-    child.wakeup.call()
+    child.wakeup.wake_one()
+    assert len(child.wakeup._idle) == 2, "nothing waits"
+    child.indices = [1]
+    child.wakeup.wake_one()
+    child.wakeup.wake_one()
     eventually(lambda: child.awake == [1], 10, "one comes")
-    assert len(child.wakeup._resting) == 1
-    child.wakeup.came()
+    assert len(child.wakeup._idle) == 1
+    child.wakeup.acknowledge()
     eventually(lambda: child.awake == [1, 0], 10, "it has called the next")
 
 
@@ -61,7 +61,7 @@ def test_one_is_called_at_a_time_and_the_last_to_rest_is_the_first(child):
     (100, 1, 2, False),
 ])
 def test_woken_thread_stands_by_while_others_progress_quickly(child, jobs, step_ns, size, stands_by):
-    child.looks, child.step_ns, child.wakeup.size = [1 + jobs * poll for poll in range(5)], step_ns, size
-    child.wakeup.call()
+    child.indices, child.step_ns, child.wakeup.size = [1 + jobs * poll for poll in range(5)], step_ns, size
+    child.wakeup.wake_one()
     eventually(lambda: child.awake, 10, "it comes in the end")
-    assert len(child.looks) == (1 if stands_by else 3)
+    assert len(child.indices) == (1 if stands_by else 3)

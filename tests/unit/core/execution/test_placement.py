@@ -13,7 +13,7 @@ IDLE = ProcessLoad(slots=1, held=0, work_s=0.0)
 FAST = (1 / 1024, Need.ROOM)  # about a millisecond, and sums of it are exact
 NEW = (UNKNOWN, Need.ROOM)
 CAREFUL = (1 / 1024, Need.SLOT)
-LOST = (1 / 1024, Need.CHILD)
+LOST = (1 / 1024, Need.PROCESS)
 
 
 def place(line, children):
@@ -121,7 +121,7 @@ def test_every_placement_keeps_the_rules(line, children):
         slots = children[at].slots
         assert slots > 0
         assert at not in closed
-        if need is Need.CHILD:
+        if need is Need.PROCESS:
             assert held[at] == 0
             closed.add(at)
         elif need is Need.SLOT:
@@ -132,7 +132,7 @@ def test_every_placement_keeps_the_rules(line, children):
             assert held[at] < slots or not free
         held[at] += 1
         work[at] += UNKNOWN if need else expected_s
-    if len(placed) < len(line) and line[len(placed)][1] is not Need.CHILD:  # the next one really has no place
+    if len(placed) < len(line) and line[len(placed)][1] is not Need.PROCESS:  # the next one really has no place
         patient = line[len(placed)][1] is Need.ROOM
         for at, load in enumerate(children):
             assert at in closed or load.slots == 0 or (held[at] >= load.slots and not (soon(at) and patient))

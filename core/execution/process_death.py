@@ -50,7 +50,7 @@ def may_be_a_stop(status: int | None) -> bool:
     return status is None or status in _STOPS
 
 
-def fates(
+def death_outcomes(
     states: Mapping[int, int],
     *,
     overran: AbstractSet[int] = frozenset(),
