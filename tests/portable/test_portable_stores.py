@@ -1,4 +1,4 @@
-"""Push, wait, schedule and look, on SQLite and on each server that CALLBOARD_TEST_PLACES names.
+"""Push, wait, schedule and inspect, on SQLite and on each server that CALLBOARD_TEST_PLACES names.
 
 That is JSON: a name for each, and its store's and its cluster's address; "" is SQLite, and the store's own cluster.
 """

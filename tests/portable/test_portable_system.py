@@ -66,7 +66,7 @@ def test_two_spellings_of_a_file_are_one_store(tmp_path):
         pytest.skip("names have a case here")
     with closing(open_sqlite(str(tmp_path / "Shop" / "Jobs.db"), clock=SystemClock())) as one, \
             closing(open_sqlite(str(tmp_path / "SHOP" / "jobs.DB"), clock=SystemClock())) as other:
-        assert one._database.turn is other._database.turn  # its path names the bells, too
+        assert one._database.turn is other._database.turn  # its path names the notification sockets, too
     assert system.common.stored_spelling(str(tmp_path / "shop" / "JOBS.db")) == str(tmp_path / "Shop" / "Jobs.db")
 
 

@@ -1,6 +1,6 @@
 """macOS, as tools/likemacos imitates it: the quick tests, tests/portable, and the suite for executors.
 
-So the last runs on both hosts: here each child is executed, and imports the app itself.
+So the last runs on both hosts: here each worker process is spawned, and imports the app itself.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ import pytest
 from kit import ROOT
 
 LIKE = {"PYTHONPATH": str(ROOT / "tools" / "likemacos")}
-OF_LINUX = {"test_executor_files.py", "test_executor_link.py", "test_executor_linux.py", "test_executor_resting.py"}
-"""They test the host that forks its children."""
+OF_LINUX = {"test_executor_files.py", "test_executor_link.py", "test_executor_linux.py", "test_executor_guard.py"}
+"""They test the host that forks its worker processes."""
 EXECUTORS = sorted(path for name in ("executor_*", "worker_*", "stop_seen", "cli_node")
                    for path in (ROOT / "tests" / "integration").rglob(f"test_{name}.py") if path.name not in OF_LINUX)
 PARTS = [ROOT / "tests" / "unit", ROOT / "tests" / "portable", *EXECUTORS]

@@ -110,7 +110,7 @@ def first() -> str:
 
 @pytest.mark.slow
 def test_a_node_and_what_its_jobs_push_find_it_too(server, tmp_path, monkeypatch):
-    """In a child that has pushed by the old password, and in one that pushes for the first time."""
+    """In a worker process that has pushed by the old password, and in one that pushes for the first time."""
     (tmp_path / "rotating.py").write_text(APP)
     monkeypatch.chdir(tmp_path)
     place = Place(tmp_path)

@@ -210,7 +210,7 @@ def test_a_slow_follower_loses_lines_with_a_count_and_blocks_nobody(monkeypatch)
         got, lost = [], 0
         while len(got) + lost < 3_000:
             if not len(got) % 50:
-                served.log.emit("worker:a", "job.failed", job="tick")  # what was lost is told with the next event
+                served.log.emit("worker:a", "job.failed", job="tick")  # the loss is reported with the next event
             came = receive(slow)
             assert isinstance(came, EventLine)
             lost += came.lost

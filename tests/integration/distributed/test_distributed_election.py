@@ -1,4 +1,4 @@
-"""The election of programs in trouble: trust ends before the lock does; who stands still in a callback leads nobody."""
+"""The election of programs in trouble: trust ends before the lock does; a hung callback ends leadership."""
 
 from __future__ import annotations
 

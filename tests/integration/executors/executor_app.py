@@ -59,10 +59,10 @@ def nothing():
 
 @job
 def sees_the_stop(path, how):
-    """Says what it found before the stop and behind it; `how`: it looks, waits, or waits in a thread of its own."""
+    """Report the state before and after the stop. `how`: it polls, waits, or waits in a thread of its own."""
     run = current_job()
     append_line(path, f"{run.stopping} {run.wait_stopping(0.01)}")
-    if how == "looks":
+    if how == "polls":
         while not run.stopping:
             time.sleep(0.002)
     elif how == "waits":
@@ -256,7 +256,7 @@ def kills_itself(number=int(KILL)):
 
 
 @job
-def kills_template():
+def kills_fork_server():
     os.kill(os.getppid(), KILL)
     time.sleep(60)
 

@@ -1,4 +1,4 @@
-"""A host whose process may open few files, and that is to have many slots; prints as JSON what came of it."""
+"""A host whose process may open few files, and that is to have many slots; prints the outcome as JSON."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     with running("process", slots=slots) as rig:
         rig.recorder.wait(lambda recorder: recorder.of("child.refused") or len(recorder.of("child.started")) == slots,
-                          "all children")
-        for _ in range(2):  # the second one in a new child
+                          "all worker processes")
+        for _ in range(2):  # the second one in a new worker process
             died = rig.run("exits_hard", status=1)
         end = rig.run("soft_limit", path=str(path), of="RLIMIT_NOFILE")
         with ExitStack() as spare:  # as a store's connections would be

@@ -1,4 +1,4 @@
-"""A node in miniature: hosts executors, runs what it is told to, and waits to be killed. commandhost.py runs it."""
+"""A node in miniature: hosts executors, runs the given jobs, and waits to be killed. commandhost.py runs it."""
 
 from __future__ import annotations
 

@@ -28,12 +28,12 @@ FAR_S = 1e8
 
 def id_of(token):
     """Return a rig job's id. Ids count up as in a batch, so that similar jobs form one assignment."""
-    pack, place = divmod(token.seq, ASSIGNMENT_SPAN)
-    return f"{0:012x}f{pack:015x}{place:04x}"
+    batch, offset = divmod(token.seq, ASSIGNMENT_SPAN)
+    return f"{0:012x}f{batch:015x}{offset:04x}"
 
 
 class Recorder:
-    """Keeps what it is told; an end that comes twice is an error."""
+    """Records a pool's callbacks. A second outcome of one job is an error."""
 
     def __init__(self):
         self.ends: dict[Token, RunEnd] = {}
@@ -68,7 +68,7 @@ class Recorder:
 
     def wait(self, predicate, what, deadline_s=DEADLINE_S):
         with self.changed:
-            assert self.changed.wait_for(lambda: predicate(self), deadline_s), f"not told of: {what}"
+            assert self.changed.wait_for(lambda: predicate(self), deadline_s), f"never reported: {what}"
 
     def of(self, event):
         return [logged for logged in self.events if logged.event == event]
@@ -165,7 +165,7 @@ def _pool_on(host, slots, lease_s):
 
 
 class Hosts:
-    """Hosts that serve the tests of a file behind each other: each starts an interpreter and imports an app."""
+    """Hosts that serve the tests of a file in turn, as each starts an interpreter and imports an app."""
 
     def __init__(self, *, app=(APP,), **options):
         self._app, self._options = app, _options(**options)

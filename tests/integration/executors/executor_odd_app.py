@@ -18,7 +18,7 @@ class Undecided(type):
 
 
 class Doubt(Exception, metaclass=Undecided):
-    """Asked for by whoever judges an error."""
+    """Read when the error is classified."""
 
 
 @job(permanent=Doubt)

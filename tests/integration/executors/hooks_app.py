@@ -1,4 +1,4 @@
-"""An app with hooks of every kind; HOOKS is a file in which they note their calls."""
+"""An app with hooks of every kind; HOOKS is a file in which they record their calls."""
 
 from __future__ import annotations
 
@@ -13,34 +13,34 @@ PATH = os.environ["HOOKS"]
 who = contextvars.ContextVar("who", default="nobody")
 
 
-def note(text):
+def record(text):
     with Path(PATH).open("a") as file:
         file.write(f"{text}\n")
 
 
 @callboard.on_node_start
 def load():
-    note("node")
+    record("node")
 
 
 @callboard.on_child_start
 def connect():
-    note(f"child {os.getpid()}")
+    record(f"child {os.getpid()}")
 
 
 @callboard.on_child_start
 async def connect_async():
-    note(f"child async {os.getpid()}")
+    record(f"child async {os.getpid()}")
 
 
 @callboard.on_child_stop
 async def close_async():
-    note(f"stop async {os.getpid()}")
+    record(f"stop async {os.getpid()}")
 
 
 @callboard.on_child_stop
 def close():
-    note(f"stop {os.getpid()}")
+    record(f"stop {os.getpid()}")
 
 
 @callboard.around_job
@@ -48,13 +48,13 @@ def first(job):
     if not job.name.startswith("seen"):
         yield
         return
-    note("first in")
+    record("first in")
     mark = who.set("first")
     try:
         yield
-        note("first out")
+        record("first out")
     except ZeroDivisionError:
-        note("first saw ZeroDivisionError")
+        record("first saw ZeroDivisionError")
         raise
     finally:
         who.reset(mark)
@@ -65,13 +65,13 @@ async def second(job):
     if not job.name.startswith("seen"):
         yield
         return
-    note("second in")
+    record("second in")
     mark = who.set(who.get() + ", second")
     try:
         yield
-        note("second out")
+        record("second out")
     except ZeroDivisionError:
-        note("second saw ZeroDivisionError")
+        record("second saw ZeroDivisionError")
         raise
     finally:
         who.reset(mark)
@@ -111,7 +111,7 @@ async def seen_failing_async():
 
 @callboard.job
 def refused():
-    note("never")
+    record("never")
 
 
 @callboard.job

@@ -105,7 +105,7 @@ def own_number(library, number):
 
 @callboard.job
 def backend():
-    """Which session of the server serves this child."""
+    """Which session of the server serves this worker process."""
     return by_django(0, "select pg_backend_pid() + %s")
 
 

@@ -1,4 +1,4 @@
-"""Jobs that leave something behind in their process, and one that looks at what it finds."""
+"""Jobs that leave something behind in their process, and one that reports the state that it finds."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ import callboard
 
 
 @callboard.job
-def look():
+def snapshot():
     """Return the process state that the next job finds, as plain data."""
     signals = (signal.SIGALRM, signal.SIGCHLD, signal.SIGTERM)
     mask = os.umask(0)

@@ -37,7 +37,7 @@ hosts = lasting_hosts(app=(app.__name__,))
 
 @pytest.fixture(params=["process", "thread", "asyncio"])
 def ran(hosts, request):
-    """Runs a job as its push made it; what it returned."""
+    """Runs a job as it was pushed, and returns its result."""
     queue = memory_queue()
 
     def run(job):
@@ -108,7 +108,7 @@ def test_a_generator_behind_a_decorator_fails_and_says_why(ran, name):
     assert "collect what it yields" in end.error.message
 
 
-def test_an_argument_for_other_code_fails_for_good_and_is_named(ran):
+def test_an_argument_for_other_code_fails_permanently_and_is_named(ran):
     body = memory_queue().prepare(app.typed.bind(decimal=Decimal(1)), {}).body
     for bad in (body.replace(b"\xa7Decimal", b"\xa7Defimal"), body.replace(b"\xa11", b"\xa1x")):
         assert bad != body
@@ -117,7 +117,7 @@ def test_an_argument_for_other_code_fails_for_good_and_is_named(ran):
         assert "decimal can't be read as De" in end.error.message
 
 
-def test_a_missing_argument_below_a_decorator_fails_for_good(ran):
+def test_a_missing_argument_below_a_decorator_fails_permanently(ran):
     end = ran.rig.run("supplies", body=memory_queue().prepare(app.DECORATED["supplies"].bind(), {}).body)
     assert (end.kind, end.permanent, end.error.kind) == (EndKind.RAISED, True, "InvalidArgument")
 

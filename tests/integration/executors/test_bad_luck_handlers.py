@@ -23,13 +23,13 @@ import os, signal, sys, time
 import callboard
 from callboard import PermanentError
 
-def note(line):
-    with open("notes.txt", "a") as file:
+def record(line):
+    with open("calls.txt", "a") as file:
         file.write(line + "\n")
 
 @callboard.job(max_attempts=1)
 def good(n: int = 0):
-    note(f"good {n}")
+    record(f"good {n}")
 
 @callboard.job(max_attempts=1)
 def raises():
@@ -69,7 +69,7 @@ def forks():
 @callboard.job(max_attempts=1)
 def leaves_a_fork():
     if os.fork() == 0:
-        note(f"fork {os.getpid()}")
+        record(f"fork {os.getpid()}")
         time.sleep(600)
 
 @callboard.job(max_attempts=1)
@@ -114,14 +114,14 @@ def made(folder: Path) -> Place:
 
 
 def push_all(place: Place, names: tuple[str, ...], **arguments: Any) -> dict[str, str]:
-    """Ids by name; checked by what the node tells of its jobs, whatever other tests of this process have registered."""
+    """Ids by name; checked by the node's own job definitions, whatever other tests of this process have registered."""
     client = place.client
     with patch.object(registry, "find", return_value=None):
         return {name: client.push_named(name, arguments) for name in names}
 
 
 def records(place: Place) -> list[str]:
-    path = place.folder / "notes.txt"
+    path = place.folder / "calls.txt"
     return path.read_text().splitlines() if path.exists() else []
 
 

@@ -1,4 +1,4 @@
-"""An assignment reaches children in pieces and ends in ranges; however it is split, each job ends once."""
+"""An assignment reaches worker processes in pieces and ends in ranges; however it is split, each job ends once."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ DONE = [EndKind.COMPLETED]
 
 @pytest.fixture(params=["process", "thread", "asyncio"])
 def rig(hosts, request, monkeypatch):
-    """One slot. Its jobs count as quick whatever they take, so a whole assignment waits in the child."""
+    """One slot. Its jobs count as quick whatever they take, so a whole assignment waits in the worker process."""
     monkeypatch.setattr(Expectations, "of", lambda *_: 0.000_001)
     monkeypatch.setattr(watchdog.Watchdog, "_stalled", lambda *_: None)
     with hosts.running(request.param, 1) as made:
@@ -69,8 +69,8 @@ def test_assignment_is_one_frame_and_collected_completions_are_one_range(rig, mo
     rig.recorder.runs.clear()
     with rig.pool.lock:  # nobody collects meanwhile
         tokens = submit_range(rig, [""] * 50)
-        (child,) = rig.pool.processes.links
-        eventually(lambda: set(child.work.states().values()) == {2}, 20, "all have completed")
+        (link,) = rig.pool.processes.links
+        eventually(lambda: set(link.work.states().values()) == {2}, 20, "all have completed")
     assert rig.kinds(tokens) == DONE * 50
     assert rig.recorder.runs == [(tokens[0], 50)]
     assert [len(parts[3]) for parts in frames if parts[0] == ToProcess.RUN] == [1]
@@ -108,7 +108,7 @@ def test_only_jobs_that_have_not_started_are_withdrawn(rig, log, monkeypatch, ba
 
 
 @pytest.mark.parametrize("barrier", [True, False])
-def test_a_job_that_waits_in_the_child_is_cancelled_alone(rig, log, monkeypatch, barrier):
+def test_a_job_that_waits_in_the_process_is_cancelled_alone(rig, log, monkeypatch, barrier):
     if not barrier:
         monkeypatch.setattr(rig.host._barrier, "cross", lambda: False)
     tokens = stands(rig, log)
@@ -119,9 +119,9 @@ def test_a_job_that_waits_in_the_child_is_cancelled_alone(rig, log, monkeypatch,
 
 
 @pytest.mark.parametrize("offset", [0, 2, 4])
-def test_a_job_that_waits_in_the_line_is_cancelled_alone(rig, log, offset):
+def test_a_job_that_is_pending_is_cancelled_alone(rig, log, offset):
     rig.pool.resize(0)
-    eventually(lambda: not rig.pool.processes.links, 20, "no child is left")
+    eventually(lambda: not rig.pool.processes.links, 20, "no worker process is left")
     tokens = submit_range(rig, [""] * 5, log)
     rig.pool.cancel(tokens[offset])
     rig.pool.resize(1)
@@ -149,11 +149,11 @@ def test_rest_of_an_assignment_does_not_start_after_the_lease_expires(rig, log):
 
 
 def test_a_death_cuts_it_and_loses_no_result(rig, log, monkeypatch):
-    monkeypatch.setattr(PoolContext, "prefers_polls", lambda _, child: child.work.held > child.work.slots)
-    monkeypatch.setattr(watchdog.Watchdog, "poll", lambda *_: None)  # results are left to a look that never comes
+    monkeypatch.setattr(PoolContext, "prefers_polls", lambda _, link: link.work.held > link.work.slots)
+    monkeypatch.setattr(watchdog.Watchdog, "poll", lambda *_: None)  # results are left to a poll that never comes
     (dying,), reads = rig.pool.processes.links, WorkerProcesses._on_readable
     monkeypatch.setattr(WorkerProcesses, "_on_readable",
-                        lambda children, child: child is dying or reads(children, child))
+                        lambda workers, link: link is dying or reads(workers, link))
     tokens = submit_range(rig, ["waits"] + ["returns", ""] * 5 + ["dies"] + [""] * 5, log)
     Path(f"{log}.go").touch()
     assert rig.kinds(tokens) == DONE * 11 + [EndKind.CHILD_DIED] + DONE * 5
@@ -164,7 +164,7 @@ def test_a_death_cuts_it_and_loses_no_result(rig, log, monkeypatch):
 def test_small_results_need_no_frame_unless_their_job_sent_one(rig, log, monkeypatch):
     framed, real = [], PoolJobs.ended
     monkeypatch.setattr(PoolJobs, "ended", lambda *given: framed.append(given[2][-2]) or real(*given))
-    monkeypatch.setattr(PoolContext, "prefers_polls", lambda _, child: child.work.held > 0)
+    monkeypatch.setattr(PoolContext, "prefers_polls", lambda _, link: link.work.held > 0)
     fits = "x" * (CELL_MAX_BYTES - 4)
     assert len(encode_result(fits)) == CELL_MAX_BYTES
     cases = [("returns", 1), ("returns", fits), ("returns", fits + "x"), ("prints", 2), ("returns", {"a": [3]})]

@@ -1,4 +1,4 @@
-"""What an import or a hook has set up is a process's baseline: variables, memory and event loops."""
+"""The state after the import and the hooks is a process's baseline: variables, memory and event loops."""
 
 from __future__ import annotations
 

@@ -84,7 +84,7 @@ def test_several_jobs_are_reserved_at_once_and_the_next_ones_follow(rig):
     assert rig.kinds([*first, third]) == [EndKind.COMPLETED] * 3
 
 
-def test_doubted_jobs_are_tried_one_by_one(rig):
+def test_suspect_jobs_are_tried_one_by_one(rig):
     first, second = careful(rig, "nothing"), careful(rig, "nothing")
     reserved(rig, first)
     assert rig.kinds([rig.start("nothing") for _ in range(5)]) == [EndKind.COMPLETED] * 5
@@ -97,7 +97,7 @@ def test_doubted_jobs_are_tried_one_by_one(rig):
     assert rig.kinds([second, once]) == [EndKind.COMPLETED] * 2
 
 
-def test_one_that_has_lost_a_node_takes_its_turn_among_the_doubted(rig):
+def test_one_that_has_lost_a_node_takes_its_turn_among_the_suspects(rig):
     tokens = [how(rig, "nothing") for how in (careful, lost, careful)]
     for number, token in enumerate(tokens):
         reserved(rig, token)
@@ -106,7 +106,7 @@ def test_one_that_has_lost_a_node_takes_its_turn_among_the_doubted(rig):
     assert rig.kinds(tokens) == [EndKind.COMPLETED] * 3
 
 
-def test_a_doubted_job_that_goes_on_holds_up_the_next_one_only_for_a_while(rig, tmp_path):
+def test_a_suspect_job_that_goes_on_holds_up_the_next_one_only_for_a_while(rig, tmp_path):
     token, started, go = start_blocked(rig, tmp_path)
     reserved(rig, token)
     rig.pool.admit([token])
@@ -120,7 +120,7 @@ def test_a_doubted_job_that_goes_on_holds_up_the_next_one_only_for_a_while(rig, 
 
 
 def test_nothing_waits_behind_one_that_runs(rig, tmp_path):
-    rig.run("nothing")  # now its name is known to be short, so that many would wait in a child
+    rig.run("nothing")  # now its name is known to be short, so that many would wait in a worker process
     token, started, go = start_blocked(rig, tmp_path)
     reserved(rig, token)
     rig.pool.admit([token])
@@ -150,7 +150,7 @@ def check_not_reserved_behind_another(rig, tmp_path):
     blockers = [start_blocked(rig, tmp_path, how=lambda rig, *a, **k: rig.start(*a, **k))[0] for _ in range(2)]
     eventually(lambda: len(pids(tmp_path / "started")) == 2, 20, "every slot is busy")
     token = careful(rig, "nothing")
-    rig.pool.host.io_loop.call(seen.set)  # behind what tells of it
+    rig.pool.host.io_loop.call(seen.set)  # after its report
     assert seen.wait(10)
     assert token not in rig.recorder.reserved
     (tmp_path / "go").touch()
@@ -170,7 +170,7 @@ def test_a_refused_one_never_starts_and_its_slot_is_free_again(rig, tmp_path):
     assert lines(tmp_path / "ran") == []
 
 
-def test_one_with_losses_keeps_a_child_for_itself(rig, kind):
+def test_one_with_losses_keeps_a_process_for_itself(rig, kind):
     (token,) = rig.submit(rig.job("nothing", losses=1)._replace(doubts=1))
     reserved(rig, token)
     others = [rig.start("nothing") for _ in range(4)]
@@ -205,7 +205,7 @@ def test_abandoning_drops_it(rig):
     assert token not in rig.recorder.ends
 
 
-def test_reserved_job_is_reported_again_when_its_child_dies(rig, tmp_path):
+def test_reserved_job_is_reported_again_when_its_process_dies(rig, tmp_path):
     other, started, _ = start_blocked(rig, tmp_path, how=lambda rig, *a, **k: rig.start(*a, **k))
     eventually(lambda: pids(started), 20, "the other runs")
     tokens = [careful(rig, "nothing")]
@@ -223,7 +223,7 @@ def test_shrinking_to_nothing_and_growing_again_keeps_it(rig):
     token = careful(rig, "nothing")
     reserved(rig, token)
     rig.pool.resize(0)
-    eventually(lambda: not rig.pool.processes.links, 20, "no child is left")
+    eventually(lambda: not rig.pool.processes.links, 20, "no worker process is left")
     rig.pool.admit([token])  # nothing is kept for it any more
     rig.pool.resize(1)
     reserved(rig, token, times=2)

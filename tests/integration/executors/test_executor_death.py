@@ -57,7 +57,7 @@ def test_a_mistake_of_ours_around_a_job_ends_its_process_and_leaves_no_job_runni
     assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
-def test_a_child_killed_from_outside_takes_nobody_elses_jobs_along(rig, kind, tmp_path):
+def test_a_process_killed_from_outside_takes_nobody_elses_jobs_along(rig, kind, tmp_path):
     go, started = tmp_path / "go", tmp_path / "started"
     tokens = [rig.start("gate", path=str(go), started=str(started)) for _ in range(2)]
     eventually(lambda: len(pids(started)) == 2, 10, "both run")
@@ -74,16 +74,16 @@ def test_a_child_killed_from_outside_takes_nobody_elses_jobs_along(rig, kind, tm
 
 
 @pytest.mark.parametrize("reported", ["before", "behind"])
-@pytest.mark.parametrize("struck", ["child", "template"])
+@pytest.mark.parametrize("struck", ["worker", "fork_server"])
 def test_a_signal_to_all_processes_of_a_node_that_stops_is_no_failure_of_the_job(kind, struck, reported, tmp_path):
-    """As systemd sends it by default; the node hears of it before its children die, or behind that."""
+    """As systemd sends it by default; the node gets it before or after its worker processes die."""
     with running(kind, slots=1) as rig:
         token = rig.start("gate", path=str(tmp_path / "never"), started=str(tmp_path / "started"))
         eventually(lambda: pids(tmp_path / "started"), 10, "it runs")
         if reported == "before":
             rig.pool.hold()
         (run,) = rig.pool.running()
-        os.kill(run.child_pid if struck == "child" else rig.host.fork_server_pid, signal.SIGTERM)
+        os.kill(run.child_pid if struck == "worker" else rig.host.fork_server_pid, signal.SIGTERM)
         if reported == "behind":
             eventually(lambda: not rig.pool.running(), 10, "its process is dead")
             assert not rig.recorder.ends
@@ -92,8 +92,8 @@ def test_a_signal_to_all_processes_of_a_node_that_stops_is_no_failure_of_the_job
     assert (end.kind, end.error.kind) == (EndKind.INTERRUPTED, "Interrupted")
 
 
-def test_completed_jobs_stay_completed_and_waiting_ones_run_when_their_child_is_killed(rig, tmp_path):
-    """Ten fast jobs, one that kills the child, ten more behind it, all in one child: each ends once, as it should."""
+def test_completed_jobs_stay_completed_and_waiting_ones_run_when_their_process_is_killed(rig, tmp_path):
+    """Ten fast jobs, one that kills the process, ten more behind it, all in one process: each ends once."""
     rig.pool.resize(1)
     path = tmp_path / "ran"
     for _ in range(3):
@@ -108,7 +108,7 @@ def test_completed_jobs_stay_completed_and_waiting_ones_run_when_their_child_is_
     assert kinds[10] in (EndKind.CHILD_DIED, EndKind.NEIGHBOUR_DIED)
     ran = [line for line in lines(path) if line != "warm"]
     for job, end in zip(jobs[:10] + jobs[11:], kinds[:10] + kinds[11:], strict=True):
-        # with two threads a neighbour may run at the very moment; in a process child none does
+        # with two threads a neighbour may run at the very moment; with the process executor none does
         assert end == EndKind.COMPLETED or (end == EndKind.NEIGHBOUR_DIED and rig.host.kind != "process"), job
     assert len(ran) == len(set(ran))  # no completed job ran twice
 
@@ -125,13 +125,13 @@ def test_poison_among_a_thousand_harms_none_of_them(tmp_path):
     assert sorted(map(int, lines(path))) == [n for n in range(1_000) if n % 50 != 7]
 
 
-def test_a_lost_job_is_given_an_empty_child_and_nothing_behind_it(rig, tmp_path):
+def test_a_lost_job_is_given_an_empty_process_and_nothing_behind_it(rig, tmp_path):
     for _ in range(5):
         rig.run("usually_fast")
     go, started = tmp_path / "go", tmp_path / "started"
     rig.pool.resize(1)
     (lost,) = rig.submit(rig.job("usually_fast", path=str(go), started=str(started), losses=1))
-    rig.recorder.wait(lambda recorder: lost in recorder.reserved, "a child is kept for the lost job")
+    rig.recorder.wait(lambda recorder: lost in recorder.reserved, "a worker process is kept for the lost job")
     rig.pool.admit([lost])
     eventually(lambda: pids(started), 10, "the lost job runs")
     behind = rig.submit(*(rig.job("usually_fast") for _ in range(5)))
@@ -142,10 +142,10 @@ def test_a_lost_job_is_given_an_empty_child_and_nothing_behind_it(rig, tmp_path)
 
 
 @pytest.mark.parametrize("kind", ["thread", "asyncio"])
-def test_other_slots_change_the_memory_limit_and_cost_no_child(rig):
+def test_other_slots_change_the_memory_limit_and_cost_no_process(rig):
     rig.run("nothing")
     rig.pool.resize(3)
-    eventually(lambda: rig.pool.processes.links[0].work.slots == 3, 10, "the child was told")
+    eventually(lambda: rig.pool.processes.links[0].work.slots == 3, 10, "the worker process is resized")
     rig.run("nothing")
     assert not rig.recorder.of("job.left_behind")
 
@@ -173,7 +173,7 @@ def test_a_process_that_a_job_forks_never_runs_our_loop(rig, tmp_path, how):
                                                for event in recorder.of("job.output")), "it")
 
 
-def test_a_job_that_closes_all_descriptors_ends_with_its_child(rig, tmp_path):
+def test_a_job_that_closes_all_descriptors_ends_with_its_process(rig, tmp_path):
     end = rig.run("closes_everything", path=str(tmp_path / "ran"))
     assert end.kind in (EndKind.CHILD_DIED, EndKind.COMPLETED)
     assert lines(tmp_path / "ran") == ["ran"]
@@ -182,7 +182,7 @@ def test_a_job_that_closes_all_descriptors_ends_with_its_child(rig, tmp_path):
 
 @pytest.mark.parametrize("how", ["plain", "group", "session", "daemon", "forked-daemon"])
 @pytest.mark.parametrize("end_by", ["overrun", "death", "stop"])
-def test_subprocesses_of_a_job_die_with_its_child(ungraceful, kind, tmp_path, how, end_by):
+def test_subprocesses_of_a_job_die_with_its_process(ungraceful, kind, tmp_path, how, end_by):
     started, go = tmp_path / "pids", tmp_path / "go"
     with running(kind, kill_grace_s=0.0) if end_by == "stop" else ungraceful.running(kind) as rig:
         timeout_s = 1.5 if end_by == "overrun" else 60.0
@@ -193,7 +193,7 @@ def test_subprocesses_of_a_job_die_with_its_child(ungraceful, kind, tmp_path, ho
             os.kill(rig.pool.running()[0].child_pid, signal.SIGKILL)
         if end_by != "stop":
             assert rig.end(token).kind == {"overrun": EndKind.TIMED_OUT, "death": EndKind.CHILD_DIED}[end_by]
-            assert not alive(grandchild)  # before its end is told
+            assert not alive(grandchild)  # before its outcome is reported
     assert not alive(grandchild)
     assert token in rig.recorder.ends
 
@@ -231,7 +231,7 @@ def test_leftover_process_is_dead_after_its_kill_even_when_starved_of_cpu():
     assert subprocess.check_output([sys.executable, "-c", STARVED], text=True, stdin=subprocess.PIPE) == "Z\n"
 
 
-# In the template, where it is imported, the system refuses to kill this job's program, as if it were another user's.
+# In the fork server, where it is imported, the system refuses to kill this job's program, as if it were another user's.
 OTHERS = """
 import os, subprocess
 from pathlib import Path
@@ -271,7 +271,7 @@ def test_process_of_another_user_is_reported_and_left_running(tmp_path):
         assert rig.run("nothing").kind == EndKind.COMPLETED
         rig.recorder.wait(lambda recorder: recorder.of("job.output"), "what could not be killed")
     assert rig.output() == [f"process {pid} (sleep) outlives its job: it is another user's"]
-    assert alive(pid)  # nor did the template wait for its end
+    assert alive(pid)  # nor did the fork server wait for its end
     os.kill(pid, signal.SIGKILL)
 
 
@@ -296,7 +296,7 @@ def test_process_of_another_user_is_reported_without_a_fork_server(tmp_path, mon
 
 @pytest.mark.slow
 @pytest.mark.templates
-def test_a_daemon_that_took_off_its_marks_dies_with_the_template_at_the_latest(tmp_path):
+def test_a_daemon_that_took_off_its_marks_dies_with_the_fork_server_at_the_latest(tmp_path):
     with running("process", slots=1) as rig:
         started, go = tmp_path / "pids", tmp_path / "go"
         token = rig.start("grandchildren", path=str(started), gate_path=str(go), how="bare-daemon")
@@ -304,7 +304,7 @@ def test_a_daemon_that_took_off_its_marks_dies_with_the_template_at_the_latest(t
         go.touch()
         rig.end(token)
         took_s = []
-        for _ in range(20):  # each death is looked into; the daemon is nobody's
+        for _ in range(20):  # each death starts a scan; the daemon is nobody's
             start_s = CLOCK.boot_s()
             assert rig.run("exits_hard", status=1).kind == EndKind.CHILD_DIED
             took_s.append(CLOCK.boot_s() - start_s)
@@ -313,9 +313,9 @@ def test_a_daemon_that_took_off_its_marks_dies_with_the_template_at_the_latest(t
     assert not alive(daemon)
 
 
-def test_jobs_that_kill_their_children_one_after_the_other_are_no_fault_of_the_children(kind):
+def test_jobs_that_kill_their_processes_one_after_the_other_are_no_fault_of_the_processes(kind):
     with running(kind, slots=1) as rig:
-        for _ in range(5):  # in each child it is the first, and the last
+        for _ in range(5):  # in each worker process it is the first, and the last
             assert rig.run("exits_hard", status=1).kind == EndKind.CHILD_DIED
             assert not rig.pool.readiness().error
         assert rig.pool.processes._crashes == 0
@@ -323,7 +323,7 @@ def test_jobs_that_kill_their_children_one_after_the_other_are_no_fault_of_the_c
 
 
 @pytest.mark.slow
-def test_a_daemon_of_another_job_survives_the_kill_of_a_child(tmp_path):
+def test_a_daemon_of_another_job_survives_the_kill_of_a_process(tmp_path):
     with running("process", slots=2, kill_grace_s=0.0) as rig:
         for how in ("daemon", "forked-daemon", "session"):
             started, go = tmp_path / how, tmp_path / f"go-{how}"

@@ -1,4 +1,4 @@
-"""What `callboard job` shows of a run's process: its programs' output, its crash, its pid and its cost."""
+"""`callboard job` shows a run's process: its programs' output, its crash, its pid and its cost."""
 
 import json
 from urllib.request import urlopen

@@ -157,7 +157,7 @@ def test_a_job_that_the_app_lacks(rig):
 @pytest.mark.parametrize(
     "body", [b"", b"\xc1", b"\x80", b"os\nsystem", b"\xc7\x00\x01", b"\x81\xa1a\x01", b"x" * 2_000_000],
 )
-def test_a_body_that_is_none_of_ours_fails_for_good(rig, body):
+def test_a_body_that_is_none_of_ours_fails_permanently(rig, body):
     end = rig.run("nothing", body=body)
     assert (end.kind, end.error.kind, end.permanent) == (EndKind.RAISED, "CodecError", True)
 
@@ -165,7 +165,7 @@ def test_a_body_that_is_none_of_ours_fails_for_good(rig, body):
 @pytest.mark.parametrize(("name", "arguments"), [
     ("two_arguments", {}), ("two_arguments", {"a": 1, "old": 2}), ("Strict", {"m": 1}), ("nothing_async", {"x": 1}),
 ])
-def test_arguments_that_no_longer_fit_fail_for_good(rig, name, arguments):
+def test_arguments_that_no_longer_fit_fail_permanently(rig, name, arguments):
     end = rig.run(name, **arguments)
     assert (end.kind, end.error.kind, end.permanent) == (EndKind.RAISED, "InvalidArgument", True)
 

@@ -1,4 +1,4 @@
-"""A busy child leaves completions to the node's polls: they are reported together, and none is lost."""
+"""A busy worker process leaves completions to the node's polls: they are reported together, and none is lost."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ def test_jobs_of_some_milliseconds_do_not_each_wake_the_node(rig, monkeypatch, b
     rig.run("dozes", seconds=0.005)  # what it takes is known from now on
     reads, real = itertools.count(), WorkerProcesses._handle
 
-    def obey(children, link, kind, rest):
+    def obey(workers, link, kind, rest):
         if kind == FromProcess.WAKE:
             next(reads)
-        real(children, link, kind, rest)
+        real(workers, link, kind, rest)
 
     monkeypatch.setattr(WorkerProcesses, "_handle", obey)
     tokens = rig.submit(*(rig.job("dozes", seconds=0.005) for _ in range(JOBS)))
@@ -45,7 +45,7 @@ def test_jobs_of_some_milliseconds_do_not_each_wake_the_node(rig, monkeypatch, b
 
 
 def test_completion_is_reported_while_the_next_job_runs(rig, tmp_path):
-    """Nobody tells of it but the node's own looks: they go on for as long as the child relies on them."""
+    """Only the node's polls find it. They go on for as long as the worker process relies on them."""
     rig.kinds(rig.submit(*(rig.job("usually_fast") for _ in range(JOBS))))
     go, started = tmp_path / "go", tmp_path / "started"
     jobs = [rig.job("usually_fast") for _ in range(40)]
@@ -59,7 +59,7 @@ def test_completion_is_reported_while_the_next_job_runs(rig, tmp_path):
 
 
 def test_completions_are_reported_beside_an_unexpectedly_slow_job(rig, tmp_path):
-    """Their frames are read by the thread that looks after the long one."""
+    """Their frames are read by the thread that watches the long one."""
     rig.kinds(rig.submit(*(rig.job("usually_fast") for _ in range(JOBS))))
     go, started = tmp_path / "go", tmp_path / "started"
     long = rig.submit(rig.job("usually_fast", path=str(go), started=str(started)))
@@ -95,17 +95,17 @@ def completes(account, now_ns=1):
         account.report()
 
 
-def test_child_leaves_completions_to_an_upcoming_poll(account, sent):
+def test_process_leaves_completions_to_an_upcoming_poll(account, sent):
     made, words = account
     completes(made)
     assert sent == []
     words[CHECK] = 0
     completes(made)
-    made.report()  # there is no more to be said
+    made.report()  # nothing is left to report
     assert sent == [frame(FromProcess.WAKE, [("a", 2, 6)])]
 
 
-def test_child_always_reports_many_completions(account, sent):
+def test_process_always_reports_many_completions(account, sent):
     made, _ = account
     for _ in range(WAKE_RUNS):
         completes(made)
@@ -113,7 +113,7 @@ def test_child_always_reports_many_completions(account, sent):
 
 
 @pytest.mark.slow
-def test_child_reports_job_durations_periodically(account, sent):
+def test_process_reports_job_durations_periodically(account, sent):
     made, _ = account
     completes(made, REPORT_NS + 1)
     assert len(sent) == 1

@@ -36,7 +36,7 @@ def hosts(path):
 @pytest.fixture(params=KINDS)
 def rig(request, hosts, path):
     with hosts.running(request.param, 1) as rig:
-        rig.recorder.wait(lambda recorder: recorder.of("child.started"), "a child")
+        rig.recorder.wait(lambda recorder: recorder.of("child.started"), "a worker process")
         path.write_text("")
         yield rig
 
@@ -45,13 +45,13 @@ def rig(request, hosts, path):
 def test_processes_start_and_end_with_their_hooks_in_order(tmp_path, kind):
     path = tmp_path / "calls"
     with running(kind, 1, app=(APP,), variables={"HOOKS": str(path)}) as rig:
-        rig.recorder.wait(lambda recorder: recorder.of("child.started"), "a child")
-        (child,) = {event.pid for event in rig.recorder.of("child.started")}
-        assert lines(path) == ["node", f"child {child}", f"child async {child}"]
+        rig.recorder.wait(lambda recorder: recorder.of("child.started"), "a worker process")
+        (worker_pid,) = {event.pid for event in rig.recorder.of("child.started")}
+        assert lines(path) == ["node", f"child {worker_pid}", f"child async {worker_pid}"]
         path.write_text("")
         rig.pool.resize(0)
         rig.recorder.wait(lambda recorder: recorder.of("child.ended"), "its end")
-        assert lines(path) == [f"stop async {child}", f"stop {child}"]
+        assert lines(path) == [f"stop async {worker_pid}", f"stop {worker_pid}"]
 
 
 @pytest.mark.parametrize("job", ["seen", "seen_async"])
@@ -104,7 +104,7 @@ def test_a_node_whose_hook_fails_does_not_start_and_says_why(tmp_path):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_child_whose_hook_fails_is_tried_again(tmp_path, kind):
+def test_a_process_whose_hook_fails_is_tried_again(tmp_path, kind):
     there = tmp_path / "there"
     app = app_of(tmp_path, f"""
 import os
@@ -115,7 +115,7 @@ def connect():
 """)
     with running(kind, 1, app=app) as rig:
         token = rig.start("nothing")
-        rig.recorder.wait(lambda recorder: recorder.of("child.hook_failed"), "why there is no child")
+        rig.recorder.wait(lambda recorder: recorder.of("child.hook_failed"), "why there is no worker process")
         error = rig.recorder.of("child.hook_failed")[0].fields["error"]
         assert error.endswith("the on_child_start hook __callboard_main__.connect raised ConnectionError: no server")
         there.touch()
@@ -144,7 +144,7 @@ def leaves():
         assert [event.fields["error"] for event in rig.recorder.of("child.hook_failed")] == [
             "HookFailed: the on_child_stop hook __callboard_main__.fails raised OSError: gone",
         ]
-    own = [] if sys.platform == "linux" else ["registered at import"]  # without a template the import is the child's
+    own = [] if sys.platform == "linux" else ["registered at import"]  # a spawned process imports the app itself
     assert lines(path) == ["imported", "ran", "registered by a job", *own]
 
 
@@ -186,22 +186,22 @@ def test_the_manuals_hook_reports_an_error_to_sentry_before_the_process_ends(tmp
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.templates
-def test_children_that_are_spawned_for_the_apps_threads_have_their_hooks_too(tmp_path, kind):
+def test_processes_that_are_spawned_for_the_apps_threads_have_their_hooks_too(tmp_path, kind):
     path = tmp_path / "calls"
     app = app_of(tmp_path, f"""
 import threading
 threading.Thread(target=threading.Event().wait, daemon=True).start()
-def note(text):
+def record(text):
     with open({str(path)!r}, "a") as file:
         file.write(text + "\\n")
-callboard.on_node_start(lambda: note("node"))
-callboard.on_child_start(lambda: note("start"))
-callboard.on_child_stop(lambda: note("stop"))
+callboard.on_node_start(lambda: record("node"))
+callboard.on_child_start(lambda: record("start"))
+callboard.on_child_stop(lambda: record("stop"))
 @callboard.around_job
 def around(job):
-    note("in")
+    record("in")
     yield
-    note("out")
+    record("out")
 """)
     with running(kind, 1, app=app) as rig:
         assert rig.run("nothing").kind == EndKind.COMPLETED

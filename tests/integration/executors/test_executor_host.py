@@ -1,4 +1,4 @@
-"""The template process: importing the app, dying, and never leaving anything behind."""
+"""The fork server: importing the app, dying, and never leaving anything behind."""
 
 from __future__ import annotations
 
@@ -94,10 +94,10 @@ BEFORE = 'asyncio' in sys.modules
 @callboard.job
 {how}def waits(): pass
 @callboard.job
-def looks(): assert (BEFORE, 'asyncio' in sys.modules) == (False, {bool(how)})
+def checks(): assert (BEFORE, 'asyncio' in sys.modules) == (False, {bool(how)})
 """)
     with running("process", app=(app,)) as rig:
-        end = rig.run("looks")
+        end = rig.run("checks")
         assert end.kind == EndKind.COMPLETED, end.error
 
 
@@ -163,7 +163,7 @@ def test_an_unknown_kind_is_refused():
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.templates
-def test_an_import_that_leaves_threads_gets_children_that_are_spawned(tmp_path, kind):
+def test_an_import_that_leaves_threads_gets_processes_that_are_spawned(tmp_path, kind):
     file = script(tmp_path, "import threading, callboard, executor_app\n"
                             "threading.Thread(target=threading.Event().wait, daemon=True).start()\n"
                             "@callboard.job\ndef count(path):\n"
@@ -180,7 +180,7 @@ def test_an_import_that_leaves_threads_gets_children_that_are_spawned(tmp_path, 
 
 @pytest.mark.slow
 @pytest.mark.templates
-def test_processes_started_at_import_die_with_the_spawned_child(tmp_path):
+def test_processes_started_at_import_die_with_the_spawned_process(tmp_path):
     started = tmp_path / "pids"
     file = script(tmp_path, "import subprocess, threading, executor_app\n"
                             "threading.Thread(target=threading.Event().wait, daemon=True).start()\n"
@@ -188,14 +188,14 @@ def test_processes_started_at_import_die_with_the_spawned_child(tmp_path):
                             f"executor_app.append_line({str(started)!r}, daemon.pid)\n")
     with running("process", slots=1, app=(file,)) as rig:
         assert rig.run("exits_hard", status=0).kind == EndKind.CHILD_DIED
-        templates, childs = pids(started)[:2]
-        assert alive(templates)
-        assert not alive(childs)
+        of_server, of_worker = pids(started)[:2]
+        assert alive(of_server)
+        assert not alive(of_worker)
 
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.templates
-def test_children_lead_a_session_read_nothing_and_inherit_nothing(tmp_path, kind):
+def test_processes_lead_a_session_read_nothing_and_inherit_nothing(tmp_path, kind):
     with running(kind, slots=3) as rig:
         for _ in range(2):
             rig.run("exits_hard", status=1)
@@ -214,7 +214,7 @@ def test_children_lead_a_session_read_nothing_and_inherit_nothing(tmp_path, kind
             sockets = own.count("socket")
             assert sockets == {"process": 1, "thread": 1, "asyncio": 3}[kind]  # a loop has a pair of its own
             assert own.count("/memfd") == 1  # its shared memory
-            assert own.count("anon_inode") == {"process": 1, "thread": 2, "asyncio": 2}[kind]  # stop; bell, selector
+            assert own.count("anon_inode") == {"process": 1, "thread": 2, "asyncio": 2}[kind]  # stop; waker, selector
             assert len(own) == sockets + 1 + own.count("anon_inode")
 
 
@@ -230,17 +230,17 @@ def test_a_program_that_a_job_starts_inherits_nothing_either(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.templates
-def test_a_template_that_dies_is_started_again_and_no_job_is_lost(kind, tmp_path):
+def test_a_fork_server_that_dies_is_started_again_and_no_job_is_lost(kind, tmp_path):
     with running(kind, slots=2) as rig:
         go, started = tmp_path / "go", tmp_path / "started"
         tokens = [rig.start("gate", path=str(go), started=str(started)) for _ in range(2)]
         eventually(lambda: len(pids(started)) == 2, 10, "both run")
         waiting = rig.submit(*(rig.job("nothing") for _ in range(20)))
-        children = {run.child_pid for run in rig.pool.running()}
+        worker_pids = {run.child_pid for run in rig.pool.running()}
         os.kill(rig.host.fork_server_pid, signal.SIGKILL)
         ended = EndKind.CHILD_DIED if kind == "process" else EndKind.NEIGHBOUR_DIED
         assert rig.kinds(tokens) == [ended] * 2
-        assert not any(alive(pid) for pid in children)
+        assert not any(alive(pid) for pid in worker_pids)
         assert rig.kinds(waiting) == [EndKind.COMPLETED] * 20
         assert len(rig.recorder.of("template.died")) == 1
         assert len(rig.recorder.of("template.started")) == 2
@@ -248,53 +248,53 @@ def test_a_template_that_dies_is_started_again_and_no_job_is_lost(kind, tmp_path
 
 @pytest.mark.slow
 @pytest.mark.templates
-def test_without_pidfds_the_death_of_a_template_is_seen_too(tmp_path):
+def test_without_pidfds_the_death_of_a_fork_server_is_seen_too(tmp_path):
     old_kernel = "def none(pid):\n    raise OSError\nos.pidfd_open = none\n"
     app = script(tmp_path, f"import os, executor_app\n{old_kernel}")
     with running("process", slots=1, app=(app,)) as rig:
         token = rig.start("gate", path=str(tmp_path / "go"), started=str(tmp_path / "started"))
-        (child,) = eventually(lambda: pids(tmp_path / "started"), 10, "it runs")
+        (worker_pid,) = eventually(lambda: pids(tmp_path / "started"), 10, "it runs")
         assert rig.pool.processes.links[0].pidfd == -1
         os.kill(rig.host.fork_server_pid, signal.SIGKILL)
         assert rig.end(token).kind == EndKind.CHILD_DIED
-        assert not alive(child)
+        assert not alive(worker_pid)
         assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
 @pytest.mark.slow
 @pytest.mark.templates
-def test_children_that_are_being_forked_when_the_template_dies_are_forked_by_the_next_one():
+def test_processes_that_are_being_forked_when_the_fork_server_dies_are_forked_by_the_next_one():
     with running("process", slots=1) as rig:
-        rig.recorder.wait(lambda recorder: recorder.of("child.started"), "the first child")
+        rig.recorder.wait(lambda recorder: recorder.of("child.started"), "the first worker process")
 
-        def grow_under_a_dead_template():  # in the pump's thread, which has not heard of the death
+        def grow_under_a_dead_fork_server():  # in the I/O thread, which has not seen the death
             os.kill(rig.host.fork_server_pid, signal.SIGKILL)
             os.waitid(os.P_PID, rig.host.fork_server_pid, os.WEXITED | os.WNOWAIT)
             rig.pool.processes.slots = 5
             rig.pool.processes.tend()
 
-        rig.host.io_loop.call(grow_under_a_dead_template)
-        rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 6, "five children of the next template")
+        rig.host.io_loop.call(grow_under_a_dead_fork_server)
+        rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 6, "five of the next fork server")
 
 
 @pytest.mark.slow
 @pytest.mark.templates
-def test_children_that_die_with_their_template_are_replaced_as_soon_as_there_is_another(monkeypatch):
-    """They are no children that can't start, however many there were."""
+def test_processes_that_die_with_their_fork_server_are_replaced_as_soon_as_there_is_another(monkeypatch):
+    """Their deaths do not count as failed starts, however many there were."""
     monkeypatch.setattr(processes, "_CRASH_BASE_S", 1e6)
     monkeypatch.setattr(processes, "_CRASH_MAX_S", 1e6)
     with running("process", slots=4) as rig:
-        rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 4, "its children")
+        rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 4, "its worker processes")
         os.kill(rig.host.fork_server_pid, signal.SIGKILL)
-        rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 8, "those of the next template")
+        rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 8, "those of the next fork server")
 
 
 @pytest.mark.slow
 @pytest.mark.templates
-def test_children_are_forked_in_groups_so_that_no_answer_finds_its_socket_full():
+def test_processes_are_forked_in_groups_so_that_no_answer_finds_its_socket_full():
     """Some 280 messages fill a socket in each direction."""
     with running("process", slots=1) as rig:
-        rig.recorder.wait(lambda recorder: recorder.of("child.started"), "the first child")
+        rig.recorder.wait(lambda recorder: recorder.of("child.started"), "the first worker process")
         os.kill(rig.host.fork_server_pid, signal.SIGSTOP)
         asked = threading.Event()
         rig.pool.resize(400)
@@ -309,9 +309,9 @@ def test_children_are_forked_in_groups_so_that_no_answer_finds_its_socket_full()
 
 @pytest.mark.slow
 @pytest.mark.templates
-def test_children_are_killed_in_groups_too(tmp_path):
+def test_processes_are_killed_in_groups_too(tmp_path):
     with running("process", slots=300) as rig:
-        rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 300, "all children")
+        rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 300, "all worker processes")
         for _ in range(300):
             rig.start("hangs", path=str(tmp_path / "seen"), how="sleep")
         os.kill(rig.host.fork_server_pid, signal.SIGSTOP)
@@ -329,7 +329,7 @@ def test_children_are_killed_in_groups_too(tmp_path):
 
 
 @pytest.mark.templates
-def test_a_template_that_cant_be_started_says_why_at_once_and_leaves_nothing_open():
+def test_a_fork_server_that_cant_be_started_says_why_at_once_and_leaves_nothing_open():
     in_a_new_process(check_a_failed_start)
 
 
@@ -341,7 +341,7 @@ def check_a_failed_start():
 
 
 @pytest.mark.templates
-def test_a_template_that_cant_be_started_again_is_tried_until_it_can(monkeypatch):
+def test_a_fork_server_that_cant_be_started_again_is_tried_until_it_can(monkeypatch):
     with running("process", slots=1) as rig:
         with monkeypatch.context() as rebuilt:  # as a virtual environment may be under a running node
             rebuilt.setattr(sys, "executable", "/no/such/python")
@@ -368,9 +368,9 @@ def test_app_that_no_longer_imports_is_reported_with_the_reason(tmp_path):
 
 
 @pytest.mark.templates
-def test_a_job_that_kills_the_template_is_charged():
+def test_a_job_that_kills_the_fork_server_is_charged():
     with running("process", slots=1) as rig:
-        assert rig.run("kills_template").kind == EndKind.CHILD_DIED
+        assert rig.run("kills_fork_server").kind == EndKind.CHILD_DIED
         assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
@@ -385,8 +385,8 @@ def test_a_node_that_is_killed_leaves_no_process(tmp_path, kind, how, number):
                                  err=recorder)
     try:
         (grandchild,) = eventually(lambda: pids(started), DEADLINE_S, "the grandchild runs")
-        (template,) = eventually(lambda: pids(f"{started}.host"), DEADLINE_S, "the host has said its template")
-        watched = {pid: open_pidfd(pid) for pid in {template, grandchild}}
+        (server_pid,) = eventually(lambda: pids(f"{started}.host"), DEADLINE_S, "the host has named its fork server")
+        watched = {pid: open_pidfd(pid) for pid in {server_pid, grandchild}}
         for pid in set(family(node.pid)[1:]) - watched.keys():
             with suppress(ProcessLookupError):  # it has only started the daemon
                 watched[pid] = open_pidfd(pid)
@@ -409,10 +409,10 @@ def check_a_stopped_host():
         with running("process", slots=3) as rig:
             rig.run("exits_hard", status=1)
             rig.run("nothing")
-            template = rig.host.fork_server_pid
-        assert not alive(template)
+            server_pid = rig.host.fork_server_pid
+        assert not alive(server_pid)
         with pytest.raises(ProcessLookupError):
-            os.kill(template, 0)  # it has been reaped too
+            os.kill(server_pid, 0)  # it has been reaped too
 
     once()
     before = resources()
@@ -430,7 +430,7 @@ def test_stopping_a_host_stops_its_pools_and_may_be_repeated(tmp_path):
 
 
 @pytest.mark.templates
-def test_two_pools_share_a_template_and_nothing_else():
+def test_two_pools_share_a_fork_server_and_nothing_else():
     with running("process", slots=1) as rig:
         other_recorder = type(rig.recorder)()
         other = rig.host.executor("other", 1)

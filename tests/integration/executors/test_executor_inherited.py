@@ -1,4 +1,4 @@
-"""Connections that an app opened at import: no two children share one, on any executor."""
+"""Connections that an app opened at import: no two worker processes share one, on any executor."""
 
 from __future__ import annotations
 

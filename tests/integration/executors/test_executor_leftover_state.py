@@ -25,26 +25,26 @@ def result(rig, job):
 @pytest.mark.parametrize("job", [*EVERYWHERE, "output", "handlers"])
 def test_the_next_job_of_a_process_finds_all_as_it_was(hosts, job):
     with hosts.running("process", 1) as rig:
-        before, child = result(rig, "look"), result(rig, "pid")
+        before, worker_pid = result(rig, "snapshot"), result(rig, "pid")
         result(rig, job)
-        assert result(rig, "look") == before
-        assert result(rig, "pid") == child
+        assert result(rig, "snapshot") == before
+        assert result(rig, "pid") == worker_pid
 
 
 @pytest.mark.parametrize("kind", ["thread", "asyncio"])
 def test_next_job_of_a_thread_starts_clean_too(hosts, kind):
     with hosts.running(kind, 1) as rig:
-        before = result(rig, "look")
+        before = result(rig, "snapshot")
         for job in EVERYWHERE:
             result(rig, job)
-            assert result(rig, "look") == before, job
+            assert result(rig, "snapshot") == before, job
 
 
 def test_a_folder_that_a_job_adds_to_the_path_comes_last(hosts):
     with hosts.running("process", 1) as rig:
-        before = result(rig, "look")["path"]
+        before = result(rig, "snapshot")["path"]
         result(rig, "path")
-        assert result(rig, "look")["path"] == [*before, "/nowhere"]
+        assert result(rig, "snapshot")["path"] == [*before, "/nowhere"]
 
 
 def test_a_seed_is_the_jobs_own(hosts):
@@ -59,25 +59,25 @@ def test_a_seed_is_the_jobs_own(hosts):
 @pytest.mark.parametrize("job", ["nicer", "fewer_files", "takes_output_apart"])
 def test_a_process_that_can_not_be_restored_is_replaced(hosts, job):
     with hosts.running("process", 1) as rig:
-        child = result(rig, "pid")
+        worker_pid = result(rig, "pid")
         tokens = rig.submit(*map(rig.job, [job, "pid", "pid"]))
         first, *others = [rig.end(token) for token in tokens]
         assert first.kind == EndKind.COMPLETED
-        assert {decode_result(end.result) for end in others} != {child}
+        assert {decode_result(end.result) for end in others} != {worker_pid}
         assert len({decode_result(end.result) for end in others}) == 1
         assert [event.token for event in rig.recorder.of("job.left_behind")] == tokens[:1]
 
 
 @pytest.mark.parametrize("kind", ["thread", "asyncio"])
 @pytest.mark.parametrize("job", ["nicer", "awaits_nicer"])
-def test_shared_child_is_replaced_once_its_jobs_have_ended(hosts, kind, job):
+def test_shared_process_is_replaced_once_its_jobs_have_ended(hosts, kind, job):
     with hosts.running(kind, 2) as rig:
-        child = result(rig, "pid")
+        worker_pid = result(rig, "pid")
         token = rig.start(job)
         assert rig.end(token).kind == EndKind.COMPLETED
         (event,) = rig.recorder.of("job.left_behind")
         assert (event.token, event.fields) == (token, {"left": "what os.nice changed"})
-        eventually(lambda: result(rig, "pid") != child, 30, "another process")
+        eventually(lambda: result(rig, "pid") != worker_pid, 30, "another process")
 
 
 @pytest.mark.parametrize("kind", ["process", "thread", "asyncio"])

@@ -1,4 +1,4 @@
-"""A slowly reading child gets its data whole and in order, and pending data is not copied."""
+"""A slowly reading worker process gets its data whole and in order, and pending data is not copied."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ MIB = 1 << 20
 
 
 class Loop:
-    """A pump whose calls the test makes."""
+    """An I/O loop whose calls the test makes."""
 
     def __init__(self):
         self.writer = None

@@ -147,7 +147,7 @@ def test_daemon_is_attributed_to_its_child_among_many_children(ident, other):
     assert output == "True 0\n"
 
 
-# Its last thread is another one at each look.
+# Its last thread is another one at each scan.
 LIVELY = """
 import threading
 print(flush=True)
@@ -158,7 +158,7 @@ while True:
 
 @pytest.mark.slow
 def test_a_process_keeps_its_mark_while_its_threads_come_and_go():
-    """Else one look in eighty took it for somebody else's, and two in a row let it outlive its job."""
+    """Else one scan in eighty took it for somebody else's, and two in a row let it outlive its job."""
     marked = {**os.environ, linux._MARK: "mine"}
     with subprocess.Popen([sys.executable, "-c", LIVELY], stdout=subprocess.PIPE, env=marked) as program:
         program.stdout.read(1)

@@ -32,8 +32,8 @@ def patched(quantifier):
 async def program():
     await (await asyncio.create_subprocess_exec(sys.executable, "-S", "-c", "")).wait()
 
-@callboard.job(name="look")
-async def look():
+@callboard.job(name="snapshot")
+async def snapshot():
     await callboard.current_job().astep("program", program)
     assert patched(all) == patched(any)
     print("patched:", *patched(all), ".")
@@ -45,7 +45,7 @@ def functions():
 before = functions()
 with callboard.testing.inline() as queue:
     for _ in range(2):
-        queue.push(app.look.bind())
+        queue.push(app.snapshot.bind())
         assert functions() == before, app.patched(any)
 """
 
@@ -64,7 +64,7 @@ def test_a_node_installs_all_but_the_disabled_patches(tmp_path, half, method):
     place = Place(tmp_path)
     (tmp_path / "app.py").write_text(APP)
     with place.node("--start-method", method, *(f"--disable-patch={name}" for name in disabled), app="app") as node:
-        place.ok("push", "look")
+        place.ok("push", "snapshot")
         assert node.wait_event("job.output")["line"] == f"patched: {' '.join(kept)} ."
 
 

@@ -110,7 +110,7 @@ def test_running_jobs_stay_visible_after_shrinking_and_growing(rig, latches):
 
 def test_no_slots_take_nothing_and_some_again_take_what_waited(rig):
     rig.pool.resize(0)
-    eventually(lambda: not rig.pool.processes.links, 20, "no child is left")
+    eventually(lambda: not rig.pool.processes.links, 20, "no worker process is left")
     assert rig.pool.capacity() == 0
     token = rig.start("nothing")
     assert rig.pool.running() == ()
@@ -156,7 +156,7 @@ def test_large_bodies_pass_through(rig, tmp_path):
     assert rig.kinds(tokens) == [EndKind.COMPLETED] * 21
 
 
-def test_no_job_waits_in_a_child_behind_one_that_takes_unexpectedly_long(rig, latches):
+def test_no_job_waits_in_a_process_behind_one_that_takes_unexpectedly_long(rig, latches):
     """Names that were fast are queued; when one of them is slow the others run elsewhere, at once."""
     for _ in range(5):
         rig.run("usually_fast")
@@ -184,8 +184,8 @@ def test_before_the_first_lease_nothing_starts(kind):
         assert rig.run("nothing").kind == EndKind.NOT_STARTED
 
 
-def test_jobs_queued_in_children_do_not_start_after_the_lease_expires(rig, tmp_path):
-    """A node that is stopped or cut off can't reach its children: they look at the lease before each job."""
+def test_jobs_queued_in_processes_do_not_start_after_the_lease_expires(rig, tmp_path):
+    """A node that is stopped or cut off can't reach its worker processes: they check the lease before each job."""
     path = tmp_path / "ran"
     for _ in range(30):
         rig.run("record", path=str(path), text="warm")
@@ -231,15 +231,15 @@ def test_recall_gives_back_a_suspect_that_waits_for_a_slot(rig, latches):
     assert rig.kinds(first) == [EndKind.COMPLETED] * 2
 
 
-def test_hold_takes_back_what_waits_inside_of_children(rig, latches):
+def test_hold_takes_back_what_waits_inside_of_processes(rig, latches):
     for _ in range(5):
         rig.run("usually_fast")
     links = rig.pool.processes.links
-    eventually(lambda: sum(link.work.slots for link in links if link.ready) == 2, 20, "each of the two has a child")
+    eventually(lambda: sum(link.work.slots for link in links if link.ready) == 2, 20, "each of the two has a process")
     blocked = rig.submit(*(rig.job("usually_fast", path=str(latches.go)) for _ in range(2)))
     behind = rig.submit(*(rig.job("usually_fast") for _ in range(50)))
     rig.pool.hold()
-    # What a child has passed over by itself, its slots being free still, is on its way back.
+    # Jobs that a worker process with free slots has skipped by itself are still being returned.
     left = [state for link in links for state in link.work.states().values() if state != SlotState.PASSED]
     assert len(left) <= 2
     assert SlotState.QUEUED not in left
@@ -263,13 +263,13 @@ def test_stop_waits_for_what_runs(rig, latches):
 @pytest.mark.parametrize("name", ["gate", "gate_async"])
 def test_stop_kills_at_its_deadline_and_reports_only_when_all_are_dead(rig, latches, name):
     tokens = latches.start(2, name)
-    children = {run.child_pid for run in rig.pool.running()}
+    worker_pids = {run.child_pid for run in rig.pool.running()}
     start_s = CLOCK.boot_s()
     rig.pool.stop(start_s + 0.3)
     assert 0.3 <= CLOCK.boot_s() - start_s < 10
     assert [rig.recorder.ends[token].kind for token in tokens] == [EndKind.INTERRUPTED] * 2
     assert rig.recorder.ends[tokens[0]].error.kind == "Interrupted"
-    assert not any(alive(pid) for pid in children)
+    assert not any(alive(pid) for pid in worker_pids)
 
 
 def test_a_second_stop_with_an_earlier_deadline_is_obeyed(rig, latches):
@@ -285,9 +285,9 @@ def test_a_second_stop_with_an_earlier_deadline_is_obeyed(rig, latches):
 def test_abandon_kills_all_reports_no_outcome_and_restarts(rig, latches):
     tokens = latches.start(2)
     path, more = latches.wait(3)
-    children = {run.child_pid for run in rig.pool.running()}
+    worker_pids = {run.child_pid for run in rig.pool.running()}
     assert rig.pool.abandon() == 5
-    assert not any(alive(pid) for pid in children)
+    assert not any(alive(pid) for pid in worker_pids)
     assert rig.run("nothing").kind == EndKind.COMPLETED
     latches.go.touch()
     assert pids(path) == []
@@ -309,7 +309,7 @@ def test_abandon_and_stop_refuse_to_wait_for_their_own_thread(rig):
     rig.recorder.on_events = stop_from_callback
     rig.start("prints", text="x")
     assert done.wait(20)
-    assert len(set(refused)) == 2  # however many notes there were
+    assert len(set(refused)) == 2  # however many events there were
 
 
 def test_a_waiting_job_is_cancelled_at_once_and_runs_nowhere(rig, latches):
@@ -342,7 +342,7 @@ def test_a_cancelled_job_cleans_up(rig, tmp_path, name, cleans_up):
     assert lines(path) == ["begun", cleans_up]
 
 
-def test_a_job_that_will_not_stop_is_cancelled_by_the_death_of_its_child(rig, tmp_path):
+def test_a_job_that_will_not_stop_is_cancelled_by_the_death_of_its_process(rig, tmp_path):
     token = rig.start("hangs", path=str(tmp_path / "seen"), how="sleep")
     eventually(rig.pool.running, 10, "it runs")
     rig.pool.cancel(token)
@@ -358,7 +358,7 @@ def test_cancelling_what_has_ended_or_never_was_does_nothing(rig):
     assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
-def test_jobs_waiting_in_a_child_behind_a_cancelled_one_run_once(rig, latches, tmp_path):
+def test_jobs_waiting_in_a_process_behind_a_cancelled_one_run_once(rig, latches, tmp_path):
     path = tmp_path / "ran"
     for _ in range(10):
         rig.run("usually_fast")
@@ -377,7 +377,7 @@ def test_jobs_waiting_in_a_child_behind_a_cancelled_one_run_once(rig, latches, t
 
 
 @pytest.mark.slow
-def test_single_job_goes_straight_to_an_idle_child(rig, monkeypatch):
-    rig.run("nothing")  # a child is there
+def test_single_job_goes_straight_to_an_idle_process(rig, monkeypatch):
+    rig.run("nothing")  # a worker process is there
     monkeypatch.setattr(rig.pool.jobs, "accept", lambda _: pytest.fail("it went the long way"))
     assert rig.run("nothing").kind is EndKind.COMPLETED

@@ -48,7 +48,7 @@ def test_jobs_find_what_on_node_start_has_loaded(tmp_path, method, more, used, w
 
 @pytest.mark.slow
 def test_spawned_processes_do_not_repeat_a_hook_that_runs_once(tmp_path):
-    more = f"@callboard.on_node_start(once=True)\ndef note(): print('ran', file=open({str(tmp_path / 'ran')!r}, 'a'))"
+    more = f"@callboard.on_node_start(once=True)\ndef record(): print('ran', file=open({str(tmp_path / 'ran')!r}, 'a'))"
     with running("process", 2, app=app_with(tmp_path, more), start_method="spawn") as rig:
         rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 2, "both")
         completes(rig, "check", forked=False)

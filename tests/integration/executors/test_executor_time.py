@@ -45,7 +45,7 @@ def test_a_plain_job_that_overruns_gets_the_limit_raised_in_it(rig, tmp_path):
     assert not rig.recorder.of("child.killed")
 
 
-def test_each_job_of_a_child_gets_its_own_limit(hosts, kind, tmp_path):
+def test_each_job_of_a_process_gets_its_own_limit(hosts, kind, tmp_path):
     path = tmp_path / "seen"
     with hosts.running(kind, slots=1) as rig:
         for _ in range(2):
@@ -114,14 +114,14 @@ def test_the_others_notice_nothing_of_a_kill(rig, kind, tmp_path):
         assert rig.run("nothing").kind == EndKind.COMPLETED
         assert {bad, other}.isdisjoint(rig.recorder.ends)
         (old,) = [link for link in rig.pool.processes.links if link.given_up]
-        eventually(lambda: old.memory.words[RECEIVED], 10, "the old child says that it works on, or it would be killed")
+        eventually(lambda: old.memory.words[RECEIVED], 10, "the old process acknowledges, or it would be killed")
     go.touch()
     assert rig.end(other).kind == EndKind.COMPLETED
     assert rig.end(bad).kind == EndKind.TIMED_OUT
 
 
 @pytest.mark.parametrize("kind", ["thread", "asyncio"])
-def test_after_their_grace_the_neighbours_of_an_overrun_are_go_back_uncharged(kind, tmp_path):
+def test_after_their_grace_the_neighbours_of_an_overrun_go_back_uncharged(kind, tmp_path):
     with running(kind, slots=3, kill_grace_s=0.2, replace_grace_s=0.5) as rig:
         started = tmp_path / "started"
         others = [rig.start("gate", path=str(tmp_path / "never"), started=str(started)) for _ in range(2)]
@@ -164,7 +164,7 @@ def test_a_job_that_blocks_the_loop_of_others_ends_and_they_go_on(name, how, tmp
 
 
 def test_a_limit_that_comes_late_strikes_no_other_job(rig):
-    """Jobs end close to their limits, over and over; whoever had time enough must never be told to stop."""
+    """Jobs end close to their limits, over and over; whoever had time enough must never be interrupted."""
     tokens = []
     for _ in range(60):
         tokens += rig.submit(rig.job("two_arguments", a=1, timeout_s=0.002), rig.job("nothing", timeout_s=60.0))
@@ -177,9 +177,9 @@ def test_a_signal_that_means_no_job_that_runs_now_does_nothing(tmp_path):
     with running("process", slots=1) as rig:
         go, started = tmp_path / "go", tmp_path / "started"
         token = rig.start("gate", path=str(go), started=str(started))
-        (child,) = eventually(lambda: pids(started), 10, "it runs")
+        (worker_pid,) = eventually(lambda: pids(started), 10, "it runs")
         for _ in range(20):
-            os.kill(child, SOFT_SIGNAL)
+            os.kill(worker_pid, SOFT_SIGNAL)
         go.touch()
         assert rig.end(token).kind == EndKind.COMPLETED
 

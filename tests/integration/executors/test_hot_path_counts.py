@@ -33,7 +33,7 @@ MESSAGES_MAX = 120
 """Messages: 15 to 25 were seen."""
 DOZES = 600
 DOZE_CALLS_MAX = 0.9
-"""Store calls for each job of 10 ms, ten at a time: 0.4 were seen, and 1.3 where each end is told of at once."""
+"""Store calls for each job of 10 ms, ten at a time: 0.4 were seen, and 1.3 where each outcome is reported at once."""
 SINGLE_JOBS = 6
 SINGLE_MESSAGES_MAX = 8
 """The notification, Taken, EndsReady and Freed; an actor's own timers are not counted."""
@@ -110,7 +110,7 @@ class Place:
         self.messages.clear()
         self.queue.push(executor_app.nothing.bind())
         eventually(lambda: self.completed() >= goal and self.messages["Freed"], 10.0, "the job completed")
-        ended = self.node.parts.directory.ref(DISPATCHER).ask(AskStatus(), timeout=10.0)  # behind what it caused
+        ended = self.node.parts.directory.ref(DISPATCHER).ask(AskStatus(), timeout=10.0)  # after its effects
         assert ended.leading
         return dict(self.store.calls), dict(self.messages)
 
@@ -158,15 +158,15 @@ def test_millisecond_jobs_stay_within_their_call_budget(place):
 def test_single_job_stays_within_its_call_budget(place):
     place.drain(1)
     seen = [place.single_job() for _ in range(SINGLE_JOBS)]
-    # The one that no timer came in between: of the clock's poll, or of marks, which look again where a start is slow.
+    # The one that no timer came in between: of the clock's poll, or of marks, which poll again where a start is slow.
     calls, messages = min(seen, key=lambda counts: [sum(count.values()) for count in counts])
-    direct_dispatch = place.store.inner.characteristics.direct_dispatch  # the push itself gives the job away
+    direct_dispatch = place.store.inner.characteristics.direct_dispatch  # the push itself assigns the job
     assert calls == ({"finish": 1} if direct_dispatch else {"assign": 2, "finish": 1}), seen
     assert sum(messages.values()) <= SINGLE_MESSAGES_MAX, messages
 
 
 def test_spurious_notification_adds_no_store_calls(place):
-    """Rings come late, and twice: the leader looks, finds nothing, and all is as before."""
+    """Notifications come late, and twice: the leader polls, finds nothing, and all is as before."""
     seen = []
     for _ in range(SINGLE_JOBS):
         place.node.parts.directory.ref(DISPATCHER).ask(Notified(), timeout=10.0)

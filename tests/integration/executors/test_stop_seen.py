@@ -32,7 +32,7 @@ def kind(request):
     return request.param
 
 
-@pytest.mark.parametrize("how", ["looks", "waits", "in a thread"])
+@pytest.mark.parametrize("how", ["polls", "waits", "in a thread"])
 def test_a_job_sees_that_its_node_is_stopping(kind, how, tmp_path):
     with running(kind, slots=2) as rig:
         paths = [str(tmp_path / str(number)) for number in range(2)]
@@ -63,7 +63,7 @@ def test_a_pool_that_is_killed_does_not_tell_the_others_jobs_that_the_node_stops
     with running(kind, slots=1) as rig:
         other = rig.host.executor("other", 1)
         other.stop(0.0)
-        token = rig.start("sees_the_stop", path=str(tmp_path / "a"), how="looks")
+        token = rig.start("sees_the_stop", path=str(tmp_path / "a"), how="polls")
         eventually(lambda: lines(tmp_path / "a"), 10, "it has looked")
         assert lines(tmp_path / "a") == ["False False"]
         rig.pool.hold()
@@ -91,7 +91,7 @@ def test_a_job_that_saves_what_it_has_goes_to_another_node_and_ends(tmp_path, ki
 # In tests of an app ---------------------------------------------------------------------------------------------------
 
 
-def look_thrice():
+def poll_thrice():
     run = current_job()
     return [run.stopping, run.wait_stopping(3600), run.stopping]
 
@@ -99,11 +99,11 @@ def look_thrice():
 def test_in_tests_the_node_stops_when_the_test_says_so():
     import callboard  # noqa: PLC0415 - its job is defined for this test alone
 
-    looks = callboard.job(name="look-thrice")(look_thrice)
+    polls = callboard.job(name="poll-thrice")(poll_thrice)
     queue = testing.memory_queue()
 
     def found():
-        job = queue.push(looks.bind())
+        job = queue.push(polls.bind())
         testing.drain(queue).assert_no_failures()
         return queue.result(job, timeout=0)
 

@@ -26,9 +26,9 @@ class Works(callboard.Job):
     way: str
 
     def handle(self):
-        return _WAYS[self.way](self.look)
+        return _WAYS[self.way](self.probe)
 
-    def look(self, number=0):
+    def probe(self, number=0):
         assert self.attempts == self.context.attempt
         return who(number)
 
@@ -40,26 +40,26 @@ async def awaits_threads():
     return [await asyncio.to_thread(who), await loop.run_in_executor(None, who)]
 
 
-def _thread(look):
+def _thread(probe):
     seen = []
-    thread = threading.Thread(target=lambda: seen.append(look()))
+    thread = threading.Thread(target=lambda: seen.append(probe()))
     thread.start()
     thread.join()
     return seen
 
 
-def _futures(look):
+def _futures(probe):
     from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - see above
 
     pool = _lasting.setdefault("futures", ThreadPoolExecutor(1))
-    return [*pool.map(look, range(2)), pool.submit(look).result()]
+    return [*pool.map(probe, range(2)), pool.submit(probe).result()]
 
 
-def _processing(look):
+def _processing(probe):
     from multiprocessing.pool import ThreadPool  # noqa: PLC0415 - see above
 
     pool = _lasting.setdefault("processing", ThreadPool(1))
-    return [*pool.map(look, range(2)), *pool.imap(look, range(2)), pool.apply(look), *pool.starmap(look, [(1,)])]
+    return [*pool.map(probe, range(2)), *pool.imap(probe, range(2)), pool.apply(probe), *pool.starmap(probe, [(1,)])]
 
 
 _WAYS = {"thread": _thread, "futures": _futures, "processing": _processing}

@@ -1,4 +1,4 @@
-"""A program whose Worker's node ends without being asked: it is told why, at once, and can start another."""
+"""A program whose Worker's node ends without being asked: it learns why, at once, and can start another."""
 
 from __future__ import annotations
 

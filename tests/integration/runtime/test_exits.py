@@ -1,4 +1,4 @@
-"""The end of commands and of programs' nodes (callboard.runtime.exits): all is seen to, and nothing taken apart."""
+"""The end of commands and of programs' nodes (callboard.runtime.exits): exit handlers run, and no object is freed."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""A node that is still starting ends at once when it is told to, however long the import of its app takes."""
+"""A node that is still starting ends at once when it is stopped, however long the import of its app takes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Callbacks of a program's pool: told of each job in order, and nobody waits for them but `stop`, within its grace."""
+"""Callbacks of a program's pool: called for each job in order, and only `stop` waits for them, within its grace."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The system's word on real processes: which have ended, and which can't be seen."""
+"""Detection of real processes that have ended, and of those that can't be seen."""
 
 import os
 import shutil

@@ -33,7 +33,7 @@ def test_the_last_lines_of_a_burst_are_sent_while_the_job_goes_on(monkeypatch):
 
 
 @pytest.mark.parametrize("name", ["numpy.random", "torch"])
-def test_a_child_seeds_the_generators_that_it_has_inherited(monkeypatch, name):
+def test_a_process_seeds_the_generators_that_it_has_inherited(monkeypatch, name):
     seeded = []
     monkeypatch.setitem(sys.modules, name, SimpleNamespace(seed=lambda: seeded.append(name)))
     main._reseed()

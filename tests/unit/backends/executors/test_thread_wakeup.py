@@ -1,4 +1,4 @@
-"""Which threads of a thread child are woken, and when one only stands by."""
+"""The wake-up of a worker process's threads, and their standby."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from callboard.backends.executors.worker_process.thread_loop import (
 
 
 @pytest.fixture
-def child(monkeypatch):
-    """Three threads, of which two rest; `indices` are the next indices that are seen, and the last one stays."""
+def process(monkeypatch):
+    """Three threads, of which two are idle; `indices` are the next indices that are seen, and the last one stays."""
     made = SimpleNamespace(indices=[0], now_ns=0, step_ns=0, awake=[])
 
     def now_ns():
@@ -36,7 +36,7 @@ def child(monkeypatch):
     threads = [threading.Thread(target=idle, args=(number,), daemon=True) for number in range(2)]
     for number, thread in enumerate(threads):
         thread.start()
-        eventually(lambda number=number: len(made.wakeup._idle) > number, 10, "it rests")
+        eventually(lambda number=number: len(made.wakeup._idle) > number, 10, "it is idle")
     yield made
     made.indices = [1]
     for thread in reversed(threads):
@@ -44,24 +44,24 @@ def child(monkeypatch):
         thread.join(10)
 
 
-def test_one_is_called_at_a_time_and_the_last_to_rest_is_the_first(child):
-    child.wakeup.wake_one()
-    assert len(child.wakeup._idle) == 2, "nothing waits"
-    child.indices = [1]
-    child.wakeup.wake_one()
-    child.wakeup.wake_one()
-    eventually(lambda: child.awake == [1], 10, "one comes")
-    assert len(child.wakeup._idle) == 1
-    child.wakeup.acknowledge()
-    eventually(lambda: child.awake == [1, 0], 10, "it has called the next")
+def test_one_is_woken_at_a_time_and_the_last_to_go_idle_is_the_first(process):
+    process.wakeup.wake_one()
+    assert len(process.wakeup._idle) == 2, "nothing waits"
+    process.indices = [1]
+    process.wakeup.wake_one()
+    process.wakeup.wake_one()
+    eventually(lambda: process.awake == [1], 10, "one comes")
+    assert len(process.wakeup._idle) == 1
+    process.wakeup.acknowledge()
+    eventually(lambda: process.awake == [1, 0], 10, "it has called the next")
 
 
 @pytest.mark.parametrize(("jobs", "step_ns", "size", "stands_by"), [
     (100, 100 * QUICK_NS - 1, 3, True), (100, 100 * QUICK_NS, 3, False), (QUICK_JOBS_MIN - 1, 1, 3, False),
     (100, 1, 2, False),
 ])
-def test_woken_thread_stands_by_while_others_progress_quickly(child, jobs, step_ns, size, stands_by):
-    child.indices, child.step_ns, child.wakeup.size = [1 + jobs * poll for poll in range(5)], step_ns, size
-    child.wakeup.wake_one()
-    eventually(lambda: child.awake, 10, "it comes in the end")
-    assert len(child.indices) == (1 if stands_by else 3)
+def test_woken_thread_stands_by_while_others_progress_quickly(process, jobs, step_ns, size, stands_by):
+    process.indices, process.step_ns, process.wakeup.size = [1 + jobs * poll for poll in range(5)], step_ns, size
+    process.wakeup.wake_one()
+    eventually(lambda: process.awake, 10, "it comes in the end")
+    assert len(process.indices) == (1 if stands_by else 3)

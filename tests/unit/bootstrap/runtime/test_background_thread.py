@@ -16,7 +16,7 @@ WAIT_S = 20.0
 
 
 class Blocker:
-    """An own thread that writes down its items once it may."""
+    """A background thread that records its items once it is released."""
 
     def __init__(self) -> None:
         self.may, self.begun = threading.Event(), threading.Event()

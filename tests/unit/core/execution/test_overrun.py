@@ -1,4 +1,4 @@
-"""When a running job is warned, and when it is stopped."""
+"""Soft and hard timeouts of running jobs."""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ def test_no_op_jobs_make_room_for_batches_but_within_bounds():
     assert learned.of("a") == OVERHEAD_S
     assert 0.99 * HELD_MAX < learned.room(processes=1, slots=1) <= HELD_MAX
     assert learned.room(processes=10, slots=10) == PREFETCH_MAX
-    assert learned.room(processes=1, slots=10) == HELD_MAX  # ten threads in one child
+    assert learned.room(processes=1, slots=10) == HELD_MAX  # ten threads in one worker process
     assert learned.room(processes=0, slots=0) == 0
 
 
@@ -69,7 +69,7 @@ def test_long_jobs_get_none_ahead():
 
 
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(-1, 1_000), st.floats(allow_nan=True)), max_size=50))
-def test_whatever_a_child_claims_the_room_stays_within_bounds(claims):
+def test_whatever_a_process_claims_the_room_stays_within_bounds(claims):
     learned = Expectations()
     for name, count, total_s in claims:
         learned.add(name, count, total_s)
@@ -85,7 +85,7 @@ STEP_S = 0.001
 def share_of_work(slots, job_s, lag_s, *, ready=10**9):
     """Return the slots' utilization in the second half of 20 s, on a store that answers once in `lag_s`.
 
-    Each time it hears of the ends since the time before, and sends as many jobs as the pool may hold then.
+    Each time it gets the outcomes since the time before, and sends as many jobs as the pool may hold then.
     """
     supply, learned = Supply(), Expectations()
     learned.add("a", 100, 100 * job_s)

@@ -1,4 +1,4 @@
-"""The outcomes of a dead child's jobs."""
+"""The outcomes of a dead worker process's jobs."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_job_with_an_unreceived_outcome_counts_as_started():
 
 @given(st.dictionaries(st.integers(1, 50), st.integers(0, 255), max_size=20), st.sets(st.integers(1, 50)),
        st.sets(st.integers(1, 50)), st.booleans())
-def test_each_job_has_exactly_one_fate_whatever_the_memory_holds(states, overran, cancelled, interrupted):
+def test_each_job_has_exactly_one_outcome_whatever_the_memory_holds(states, overran, cancelled, interrupted):
     found = death_outcomes(states, overran=overran, cancelled=cancelled, interrupted=interrupted)
     indices = [*found.completed, *(index for index, _ in found.ended), *found.waiting]
     assert sorted(indices) == sorted(states)

@@ -162,7 +162,7 @@ def test_changed_return_annotation_is_reported():
 @pytest.mark.parametrize(("annotation", "right"), [
     (None, DAY), (Day, DAY), (Base, DAY), (Any | None, DAY), (int, DAY), (dict, {"rows": 5, "day": "2026-01-02"}),
 ])
-def test_the_taker_has_the_first_word_and_the_giver_the_second(annotation, right):
+def test_consumers_annotation_goes_before_the_producers(annotation, right):
     assert as_taken(of(DAY, Day, "typed.day"), annotation) == right
 
 
@@ -172,7 +172,7 @@ def test_lists_are_taken_whether_one_job_returned_them_or_many(annotation):
     assert as_taken([of(DAY, Day, "typed.day"), None], annotation) == [DAY, None]
 
 
-def test_a_taker_needs_no_definition_of_the_giver():
+def test_a_consumer_needs_no_definition_of_the_producer():
     one, when = of(DAY, Day, "elsewhere"), of(DAY.day, date, "elsewhere")
     assert as_taken([one, when], tuple[Day, date]) == (DAY, DAY.day)
     assert as_taken({"all": [one]}, dict[str, list[Day]]) == {"all": [DAY]}
@@ -184,7 +184,7 @@ def test_a_taker_needs_no_definition_of_the_giver():
     ("2026-01-02", date, DAY.day), ("soon", date, "soon"), ("a", Path | str, "a"), ({"rows": 1}, Base, Base(1)),
     ({"rows": 1, "more": 2}, Rows, {"rows": 1, "more": 2}), (1, str, 1),
 ])
-def test_plain_data_becomes_what_its_taker_names_where_it_fits(value, annotation, right):
+def test_plain_data_becomes_what_its_consumer_names_where_it_fits(value, annotation, right):
     assert as_taken(of(value, None, ""), annotation) == right
 
 

@@ -186,13 +186,13 @@ def once(**fields: object):
 
 @pytest.mark.parametrize("kind", OWN_DOING)
 @pytest.mark.parametrize("max_attempts", [None, 1, 5])
-def test_an_at_most_once_job_fails_for_good_at_its_first_end(kind, max_attempts):
+def test_an_at_most_once_job_fails_permanently_at_its_first_end(kind, max_attempts):
     outcome = verdict(kind, once(max_attempts=max_attempts), error=BOOM)
     assert outcome == Outcome(HELD, OutcomeKind.FAILED, 0.0, encode_error(BOOM))
 
 
 @pytest.mark.parametrize("delay_s", [{"snooze_s": 30.0}, {"retry_after_s": 30.0}])
-def test_an_at_most_once_job_that_asks_to_be_run_again_fails_for_good_and_the_error_says_why(delay_s):
+def test_an_at_most_once_job_that_asks_to_be_run_again_fails_permanently_and_the_error_says_why(delay_s):
     outcome = verdict(EndKind.RAISED, once(), error=BOOM, **delay_s)
     assert outcome.kind is OutcomeKind.FAILED
     message = decode_error(outcome.error).message

@@ -1,4 +1,4 @@
-"""Children that grow old or fat, that die at once, that talk rubbish."""
+"""Worker processes that are recycled, die at their start, or send invalid frames."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ def kind(request):
     return request.param
 
 
-def test_a_process_child_is_replaced_after_so_many_jobs_and_never_by_two_at_once(tmp_path):
+def test_a_single_job_process_is_replaced_after_so_many_jobs_and_never_by_two_at_once(tmp_path):
     path = tmp_path / "ran"
     with running("process", slots=1, recycle_jobs=5) as rig:
         tokens = []
-        for number in (1, 2):  # a child runs on until the next one is ready
+        for number in (1, 2):  # a worker process runs on until the next one is ready
             tokens += rig.submit(*(rig.job("alone", path=str(path)) for _ in range(30)))
             rig.recorder.wait(lambda recorder, number=number: len(recorder.of("child.recycled")) >= number,
-                              "a child is replaced")
+                              "a worker process is replaced")
         tokens += rig.submit(rig.job("alone", path=str(path)))  # the first two may have done all the others
         assert rig.kinds(tokens) == [EndKind.COMPLETED] * 61
         recycled = rig.recorder.of("child.recycled")
@@ -41,28 +41,28 @@ def test_a_process_child_is_replaced_after_so_many_jobs_and_never_by_two_at_once
 
 
 @pytest.mark.parametrize("many", ["thread", "asyncio"])
-def test_one_child_for_all_jobs_is_replaced_too_if_that_is_asked_for(many, tmp_path):
-    """Its successor takes over while its last jobs end."""
+def test_one_process_for_all_jobs_is_replaced_too_if_that_is_asked_for(many, tmp_path):
+    """Its replacement takes over while its last jobs end."""
     path = tmp_path / "ran"
     with running(many, slots=4, recycle_jobs=5) as rig:
         tokens = []
         for number in (1, 2):
             tokens += rig.submit(*(rig.job("alone", path=str(path)) for _ in range(30)))
             rig.recorder.wait(lambda recorder, number=number: len(recorder.of("child.recycled")) >= number,
-                              "the child is replaced")
+                              "the worker process is replaced")
         assert rig.kinds(tokens) == [EndKind.COMPLETED] * 60
         assert all(event.fields["jobs"] >= 5 for event in rig.recorder.of("child.recycled"))
         assert not rig.recorder.of("child.killed")
     assert len({line.split()[1] for line in lines(path)}) >= 2
 
 
-def test_only_children_that_run_one_job_at_a_time_are_replaced_by_default():
+def test_only_processes_that_run_one_job_at_a_time_are_replaced_by_default():
     options = ExecutorOptions()
     assert (options.jobs_max(single=False), options.jobs_max(single=True)) == (10_000, math.inf)
 
 
 @pytest.mark.slow
-def test_a_child_that_grew_fat_is_replaced(kind):
+def test_a_process_that_grew_too_much_is_replaced(kind):
     with running(kind, slots=1, recycle_rss_mb=150) as rig:
         for _ in range(3):
             assert rig.run("nothing").kind == EndKind.COMPLETED
@@ -72,43 +72,43 @@ def test_a_child_that_grew_fat_is_replaced(kind):
             rig.run("nothing")
             return rig.recorder.of("child.recycled")
 
-        (event,) = eventually(replaced, 20, "the fat child is replaced")
+        (event,) = eventually(replaced, 20, "the large worker process is replaced")
         assert event.fields["rss_mb"] > 150
         assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
-def test_a_child_that_was_large_from_the_start_is_kept(kind, tmp_path):
+def test_a_process_that_was_large_from_the_start_is_kept(kind, tmp_path):
     app = tmp_path / "app.py"
     app.write_text("import executor_app\nmodel = b'x' * (150 << 20)\n")
     with running(kind, slots=1, app=(str(app),), recycle_rss_mb=100) as rig:
         for _ in range(3):
             assert rig.run("nothing").kind == EndKind.COMPLETED
-            (child,) = rig.pool.processes.links
-            assert not child.recycle
-            child.rss.read_at_s = 0.0  # it is looked at again after the next job
+            (link,) = rig.pool.processes.links
+            assert not link.recycle
+            link.rss.read_at_s = 0.0  # it is checked again after the next job
         assert len(rig.recorder.of("child.started")) == 1
 
 
 @pytest.mark.parametrize("kind", ["thread", "asyncio"])
-def test_slots_may_change_while_a_child_is_on_its_way(kind):
+def test_slots_may_change_while_a_process_is_on_its_way(kind):
     with running(kind, slots=2) as rig:
         assert rig.run("exits_hard", status=1).kind == EndKind.CHILD_DIED
-        rig.pool.resize(3)  # without a template, its successor still imports the app
+        rig.pool.resize(3)  # without a fork server, its replacement still imports the app
         assert rig.run("nothing").kind == EndKind.COMPLETED
         assert len(rig.recorder.of("child.died")) == 1
 
 
-def test_a_child_is_replaced_after_a_job_never_before(kind):
+def test_a_process_is_replaced_after_a_job_never_before(kind):
     with running(kind, slots=1, recycle_jobs=0, recycle_rss_mb=0) as rig:
-        rig.recorder.wait(lambda recorder: recorder.of("child.started"), "the child is ready")
-        (child,) = rig.pool.processes.links
-        assert not child.recycle
+        rig.recorder.wait(lambda recorder: recorder.of("child.started"), "the worker process is ready")
+        (link,) = rig.pool.processes.links
+        assert not link.recycle
         assert rig.run("grows", mebibytes=20).kind == EndKind.COMPLETED
         rig.recorder.wait(lambda recorder: recorder.of("child.recycled"), "it is replaced")
 
 
 @pytest.mark.templates
-def test_children_that_die_at_once_are_made_ever_more_slowly_and_ask_for_no_work(tmp_path):
+def test_processes_that_die_at_once_are_made_ever_more_slowly_and_ask_for_no_work(tmp_path):
     app = tmp_path / "app.py"
     app.write_text("import os, callboard\nos.register_at_fork(after_in_child=lambda: os._exit(4))\n"
                    "@callboard.job\ndef nothing(): pass\n")
@@ -123,7 +123,7 @@ def test_children_that_die_at_once_are_made_ever_more_slowly_and_ask_for_no_work
         assert rig.recorder.ends[token].kind == EndKind.NOT_STARTED
 
 
-def test_a_child_that_talks_rubbish_is_killed(kind):
+def test_a_process_that_sends_invalid_frames_is_killed(kind):
     with running(kind, slots=1) as rig:
         assert rig.run("talks_rubbish").kind == EndKind.CHILD_DIED
         (event,) = rig.recorder.of("child.killed")
@@ -159,7 +159,7 @@ def test_a_flood_from_a_program_slows_nobody_down(kind):
 
 @pytest.fixture
 def without_barrier(kind):
-    """A system without membarrier: a child itself has to say of each job that it was not started."""
+    """A system without membarrier: a worker process itself has to say of each job that it was not started."""
     with running(kind, slots=1, kill_grace_s=0.5, replace_grace_s=0.5) as rig:
         rig.host._barrier.cross = lambda: False
         for _ in range(20):
@@ -168,7 +168,7 @@ def without_barrier(kind):
         yield rig
 
 
-def test_without_a_barrier_hold_gets_back_what_waits_once_its_child_says_so(without_barrier, tmp_path):
+def test_without_a_barrier_hold_gets_back_what_waits_once_its_process_says_so(without_barrier, tmp_path):
     rig, go, started = without_barrier, tmp_path / "go", tmp_path / "started"
     tokens = rig.submit(rig.job("usually_fast", path=str(go), started=str(started)),
                         *(rig.job("nothing") for _ in range(20)))

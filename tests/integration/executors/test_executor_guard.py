@@ -1,4 +1,4 @@
-"""A template whose only child is well gives its memory back, and nothing else changes."""
+"""A fork server whose only worker process is healthy frees its memory, and nothing else changes."""
 
 from __future__ import annotations
 
@@ -30,27 +30,27 @@ def program(pid):
 
 
 def guards(rig):
-    """Return whether the template's process has become a guard."""
+    """Return whether the fork server has become a guard."""
     return "guard.py" in program(rig.host.fork_server_pid)
 
 
 def rests(rig):
-    eventually(lambda: guards(rig), 30, "the template rests")
+    eventually(lambda: guards(rig), 30, "the fork server is unloaded")
     return rig.host.fork_server_pid
 
 
-def test_resting_fork_server_is_small_and_its_child_continues(kind):
+def test_unloaded_fork_server_is_small_and_its_process_continues(kind):
     with running(kind) as rig:
-        child = eventually(lambda: rig.recorder.of("child.started"), 30, "its child")[0].pid
+        worker_pid = eventually(lambda: rig.recorder.of("child.started"), 30, "its worker process")[0].pid
         size = Path(f"/proc/{rests(rig)}/statm")
         eventually(lambda: int(size.read_text().split()[1]) * 4096 < 10 << 20, 10, "10 MiB at most")
         assert rig.run("nothing").kind == EndKind.COMPLETED
-        assert alive(child)
+        assert alive(worker_pid)
         assert not rig.recorder.of("template.died")
 
 
 @pytest.mark.slow
-def test_a_child_that_dies_is_replaced_by_another_template_s_and_leaves_nothing(kind, tmp_path):
+def test_a_process_that_dies_is_replaced_by_another_fork_server_s_and_leaves_nothing(kind, tmp_path):
     with running(kind) as rig:
         first = rests(rig)
         rig.start("grandchildren", path=str(tmp_path / "pids"), gate_path=str(tmp_path / "never"), how="daemon")
@@ -64,7 +64,7 @@ def test_a_child_that_dies_is_replaced_by_another_template_s_and_leaves_nothing(
 
 
 @pytest.mark.slow
-def test_a_job_that_runs_too_long_is_stopped_while_the_next_child_serves(kind, tmp_path):
+def test_a_job_that_runs_too_long_is_stopped_while_the_next_process_serves(kind, tmp_path):
     with running(kind, slots=1, kill_grace_s=0.1, replace_grace_s=0.1) as rig:
         rests(rig)
         token = rig.start("hangs", path=str(tmp_path / "seen"), how="stubborn", timeout_s=0.2)
@@ -73,11 +73,11 @@ def test_a_job_that_runs_too_long_is_stopped_while_the_next_child_serves(kind, t
 
 
 @pytest.mark.slow
-def test_a_job_that_reaches_its_limit_has_the_next_template_made_ready(kind, tmp_path):
+def test_a_job_that_reaches_its_limit_has_the_next_fork_server_made_ready(kind, tmp_path):
     with running(kind, slots=1, kill_grace_s=1e6) as rig:
         rests(rig)
         rig.start("hangs", path=str(tmp_path / "seen"), how="stubborn", timeout_s=0.2)
-        rig.recorder.wait(lambda recorder: len(recorder.of("template.started")) == 2, "another template")
+        rig.recorder.wait(lambda recorder: len(recorder.of("template.started")) == 2, "another fork server")
         assert len(rig.recorder.of("child.started")) == 1
 
 
@@ -98,30 +98,30 @@ def test_a_guard_that_is_asleep_wakes_to_reap_what_jobs_leave_behind(kind, tmp_p
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-def test_a_guard_that_is_killed_takes_its_child_along_and_both_are_replaced(kind, number):
+def test_a_guard_that_is_killed_takes_its_process_along_and_both_are_replaced(kind, number):
     with running(kind) as rig:
-        child = eventually(lambda: rig.recorder.of("child.started"), 30, "its child")[0].pid
+        worker_pid = eventually(lambda: rig.recorder.of("child.started"), 30, "its worker process")[0].pid
         os.kill(rests(rig), number)
         rig.recorder.wait(lambda recorder: recorder.of("template.died"), "its end")
         assert rig.run("nothing").kind == EndKind.COMPLETED
-        assert not alive(child)
+        assert not alive(worker_pid)
 
 
-def test_a_guard_and_its_child_that_are_found_dead_together_are_replaced(kind, monkeypatch):
-    monkeypatch.setattr(fork_host, "UNLOAD_AFTER_S", (0.0, 1e6))  # a second guard would notice the dead child, too
+def test_a_guard_and_its_process_that_are_found_dead_together_are_replaced(kind, monkeypatch):
+    monkeypatch.setattr(fork_host, "UNLOAD_AFTER_S", (0.0, 1e6))  # a second guard would notice the dead process, too
     with running(kind) as rig:
         guard, busy, dead = rests(rig), threading.Event(), threading.Event()
         (link,) = rig.pool.processes.links
         rig.host.io_loop.call(lambda: (busy.set(), dead.wait(30)))
         assert busy.wait(30)
         os.kill(guard, signal.SIGKILL)
-        assert select.select([link.pidfd], [], [], 30)[0], "the child dies with its guard"
+        assert select.select([link.pidfd], [], [], 30)[0], "the worker process dies with its guard"
         dead.set()
-        rig.recorder.wait(lambda recorder: recorder.of("child.died"), "the child's end")
+        rig.recorder.wait(lambda recorder: recorder.of("child.died"), "the worker process's end")
         assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
-def test_a_host_stops_at_once_while_its_template_rests(kind):
+def test_a_host_stops_at_once_while_its_fork_server_is_unloaded(kind):
     with running(kind) as rig:
         resting = rests(rig)
         start_s = CLOCK.boot_s()
@@ -130,7 +130,7 @@ def test_a_host_stops_at_once_while_its_template_rests(kind):
 
 
 @pytest.mark.parametrize("how", ["plain", "session", "daemon", "forked-daemon"])
-def test_a_node_that_is_killed_while_its_template_rests_leaves_no_process(kind, how, tmp_path):
+def test_a_node_that_is_killed_while_its_fork_server_is_unloaded_leaves_no_process(kind, how, tmp_path):
     started = tmp_path / "pids"
     command = kind, str(started), str(tmp_path / "never"), how, "rests"
     with (tmp_path / "told").open("w") as recorder:
@@ -138,7 +138,7 @@ def test_a_node_that_is_killed_while_its_template_rests_leaves_no_process(kind, 
                                  err=recorder)
     try:
         (grandchild,) = eventually(lambda: pids(started), 30, "the grandchild runs")
-        (guard,) = eventually(lambda: pids(f"{started}.host"), 30, "the host has said its template")
+        (guard,) = eventually(lambda: pids(f"{started}.host"), 30, "the host has named its fork server")
         eventually(lambda: "guard.py" in program(guard), 30, "that rests")
         everyone = {guard, grandchild, *pids(f"/proc/{guard}/task/{guard}/children")}
     finally:
@@ -150,8 +150,8 @@ def test_a_node_that_is_killed_while_its_template_rests_leaves_no_process(kind, 
 
 
 @pytest.mark.parametrize("why", ["a hook of the node", "a process of the import", "two pools", "processes"])
-def test_a_template_that_is_needed_does_not_rest(kind, why, tmp_path):
-    """Its hook is to run once; what the import started is its own; and children share its memory."""
+def test_a_fork_server_that_is_needed_is_not_unloaded(kind, why, tmp_path):
+    """Its hook is to run once; what the import started is its own; and worker processes share its memory."""
     file = tmp_path / "app.py"
     file.write_text("import callboard, executor_app, subprocess\n" + {
         "a hook of the node": "@callboard.on_node_start\ndef begin(): pass\n",
@@ -159,7 +159,7 @@ def test_a_template_that_is_needed_does_not_rest(kind, why, tmp_path):
     with running("process" if why == "processes" else kind, slots=1, app=(str(file),)) as rig:
         if why == "two pools":
             rig.host.executor("other", 1)
-        rig.recorder.wait(lambda recorder: recorder.of("child.started"), "its child")
+        rig.recorder.wait(lambda recorder: recorder.of("child.started"), "its worker process")
         ticks = []
         pool_tick = rig.pool.watch.tick
         rig.pool.watch.tick = lambda: (ticks.append(guards(rig)), pool_tick())
