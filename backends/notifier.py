@@ -9,10 +9,11 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.backends.forks import renew_in_children
-from callboard.backends.threads import started
+from callboard.backends.threads import join_thread, started
 from callboard.core.definitions.retry import next_pause_s
 
 if TYPE_CHECKING:
@@ -63,7 +64,7 @@ class Listeners:
         with self._lock:
             self._next_key += 1
             self._listeners.setdefault(topic, {})[self._next_key] = callback
-            return SubscriptionHandle(self, topic, self._next_key)
+            return SubscriptionHandle(partial(self.forget, topic, self._next_key))
 
     def forget(self, topic: str, key: int) -> None:
         """Stop calling one listener."""
@@ -137,8 +138,7 @@ class Notifier(Listeners):
             self._listeners.clear()
             self._wake.notify()
             thread = self._thread
-        if thread is not None and thread is not threading.current_thread():
-            thread.join(timeout=5.0)
+        join_thread(thread)
 
     def _run(self) -> None:
         while True:
@@ -152,15 +152,7 @@ class Notifier(Listeners):
             self.call(*topics)
 
 
-class SubscriptionHandle:
-    """One subscription. Implements `callboard.core.ports.Subscription`."""
+class SubscriptionHandle(NamedTuple):
+    """A `callboard.core.ports.Subscription`, made of the idempotent function that ends it."""
 
-    def __init__(self, listeners: Listeners, topic: str, key: int) -> None:
-        """Remember the listener to remove on `close`."""
-        self._notifier = listeners
-        self._topic = topic
-        self._key = key
-
-    def close(self) -> None:
-        """Stop calling back. Idempotent."""
-        self._notifier.forget(self._topic, self._key)
+    close: Callable[[], None]

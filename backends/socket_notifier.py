@@ -16,12 +16,14 @@ import socket
 import threading
 import time
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import renew_in_children
 from callboard.backends.local_sockets import local_sockets
+from callboard.backends.notifier import Listeners, SubscriptionHandle
 from callboard.backends.runtime_dir import is_private, runtime_bases, runtime_folder
 from callboard.backends.threads import started
 from callboard.core.errors import StoreUnavailable
@@ -56,7 +58,7 @@ class SocketNotifier:
         self._sender: socket.socket | None = None
         renew_in_children(self)
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> SocketSubscription:
+    def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         """Call a non-blocking callback from the listener thread on each notification of a topic.
 
         Raises:
@@ -114,20 +116,6 @@ class SocketNotifier:
                 pass  # full: already notified; gone: no listener
 
 
-class SocketSubscription:
-    """One subscription. Implements `callboard.core.ports.Subscription`."""
-
-    def __init__(self, listener: _Listener, topic: str, callback: Callable[[], None]) -> None:
-        """Remember the listener to unsubscribe from on `close`."""
-        self.topic = topic
-        self.callback = callback
-        self._listener = listener
-
-    def close(self) -> None:
-        """Stop calling back. Idempotent."""
-        self._listener.drop(self)
-
-
 class _Listener:
     """Sockets that listen, and the thread that waits for them; a daemon, so that a program may end without close()."""
 
@@ -135,7 +123,7 @@ class _Listener:
         self._key = key
         self._lock = threading.Lock()
         self._sockets: dict[str, tuple[socket.socket, Path, SocketEndpoint | None]] = {}
-        self._subscriptions: dict[str, tuple[SocketSubscription, ...]] = {}
+        self._subscriptions = Listeners()
         self._retired: list[socket.socket] = []
         self._selector = selectors.DefaultSelector()
         # The Windows selector snapshots its sockets before each wait: it misses a new one, and fails on a closed one.
@@ -146,22 +134,17 @@ class _Listener:
         self._check_at_s = time.monotonic() + CHECK_S
         self._thread = started(self._run, "callboard-bells")
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> SocketSubscription:
-        subscription = SocketSubscription(self, topic, callback)
+    def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         with self._lock:
             if topic not in self._sockets:
                 self._open(topic)
-            self._subscriptions[topic] = (*self._subscriptions.get(topic, ()), subscription)
-        return subscription
+            return SubscriptionHandle(partial(self._drop, topic, self._subscriptions.listen(topic, callback)))
 
-    def drop(self, subscription: SocketSubscription) -> None:
+    def _drop(self, topic: str, subscription: SubscriptionHandle) -> None:
         with self._lock:
-            left = tuple(other for other in self._subscriptions.get(subscription.topic, ())
-                         if other is not subscription)
-            if left:
-                self._subscriptions[subscription.topic] = left
-            elif self._subscriptions.pop(subscription.topic, None) is not None:
-                self._shut(subscription.topic)
+            subscription.close()
+            if topic in self._sockets and not self._subscriptions.has(topic):
+                self._shut(topic)
 
     def close(self) -> None:
         with self._lock:
@@ -179,7 +162,6 @@ class _Listener:
         for listener, _, _ in self._sockets.values():
             listener.close()
         self._sockets.clear()
-        self._subscriptions.clear()
         self._end()
 
     def _open(self, topic: str) -> None:
@@ -266,14 +248,9 @@ class _Listener:
     def _on_notification(self, topic: str, *, missed: bool = False) -> None:
         with self._lock:
             bound = self._sockets.get(topic)
-            subscriptions = self._subscriptions.get(topic, ())
-            if bound is not None:
-                subscriptions = subscriptions if local_sockets.drain(bound[0], bound[2]) or missed else ()
-        for subscription in subscriptions:
-            try:
-                subscription.callback()
-            except Exception:  # noqa: BLE001 - one listener's bug must not silence the others; it is logged
-                _LOG.exception("a notification callback failed; the others are still called")
+            is_notified = bound is not None and local_sockets.drain(bound[0], bound[2])
+        if is_notified or missed:
+            self._subscriptions.call(topic)
 
     def _end(self) -> None:
         self._close_retired()

@@ -18,3 +18,9 @@ def started(target: Callable[[], None], name: str) -> threading.Thread:
     thread = threading.Thread(target=target, name=name, daemon=True)
     thread.start()
     return thread
+
+
+def join_thread(thread: threading.Thread | None) -> None:
+    """Wait up to 5 s for a thread's end, unless there is none or it is the caller, as in a callback."""
+    if thread is not None and thread is not threading.current_thread():
+        thread.join(timeout=5.0)

@@ -12,12 +12,9 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql.options import SqlStoreOptions
-from callboard.backends.store.sql.sqlite.database import Database
-from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 from callboard.backends.store.sql.sqlite.schema import prepare
 from callboard.backends.store.sql.sqlite.store import SqliteStore
 from callboard.backends.store.sql.statements import PREFIX
-from callboard.backends.store.sql.tx import StoreRowReader
 from callboard.backends.system import boot_id
 from callboard.core.errors import StoreUnavailable
 from callboard.core.records import Characteristics
@@ -37,10 +34,6 @@ MIGRATION_S: Final = 15.0
 
 class _BootClockKv(SqliteStore):
     """The file's key-value entries, timed from boot, because the store's own clock follows wall-clock jumps."""
-
-    def __init__(self, path: str, clock: Clock, options: SqlStoreOptions) -> None:
-        dialect = sqlite_dialect(options.table_prefix)
-        super().__init__(Database(path, options.busy_s, StoreRowReader(dialect.statements)), dialect, clock, options)
 
     def _now_ms(self, row: StoreRow) -> int:
         del row

@@ -9,7 +9,7 @@ import time
 from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.backends.forks import renew_in_children
-from callboard.backends.threads import started
+from callboard.backends.threads import join_thread, started
 from callboard.core.errors import ClusterUnavailable
 
 if TYPE_CHECKING:
@@ -22,7 +22,6 @@ REST_S: Final = 10.0
 """The poll interval while notifications are reliable, as far as this process knows."""
 _MOMENT_S: Final = 0.001
 _BATCH: Final = 200
-_JOIN_S: Final = 5.0
 _NOTHING: Final = object()  # differs from every poll result
 
 
@@ -135,8 +134,7 @@ class Follower:
             self._subscribers = self._watchers = ()
             self._wake.notify()
             thread = self._thread
-        if thread is not None and thread is not threading.current_thread():
-            thread.join(timeout=_JOIN_S)
+        join_thread(thread)
 
     def _add(self, following: Following) -> Following:
         with self._wake:

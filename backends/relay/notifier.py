@@ -9,10 +9,10 @@ import threading
 from contextlib import suppress
 from functools import partial
 from queue import Empty, SimpleQueue
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import renew_in_children
-from callboard.backends.notifier import Listeners
+from callboard.backends.notifier import Listeners, SubscriptionHandle
 from callboard.backends.relay.wire import frame
 from callboard.backends.threads import started
 
@@ -23,12 +23,6 @@ if TYPE_CHECKING:
 
 _CONFIRM_S: Final = 5.0
 """The time that `listen` waits for the node. After that, listening starts in the background."""
-
-
-class RelaySubscription(NamedTuple):
-    """`callboard.core.ports.Subscription`."""
-
-    close: Callable[[], None]
 
 
 class RelayNotifier:
@@ -53,7 +47,7 @@ class RelayNotifier:
         """See `JobStore`."""
         self._send("notify", topic)
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> RelaySubscription:
+    def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         """See `JobStore`."""
         number = next(self._numbers)
         handle = self._listeners.listen(str(number), callback)
@@ -73,7 +67,7 @@ class RelayNotifier:
             raise
         finally:
             self._unconfirmed.pop(number, None)
-        return RelaySubscription(close)
+        return SubscriptionHandle(close)
 
     def close(self) -> None:
         """End the connection and its thread."""

@@ -9,6 +9,7 @@ from callboard.core.errors import (
     Conflict,
     InvalidArgument,
     NotFound,
+    PushOutcomeUnknown,
     SchemaTooNew,
     SchemaTooOld,
     SessionEnded,
@@ -18,12 +19,13 @@ from callboard.core.errors import (
     TermRefused,
 )
 from callboard.core.records import JobState, PoolView, QueueLimits
+from callboard.core.storage.batches import ids_in
 from callboard.core.storage.placement import AGING_STRICT_S
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
-    from callboard.core.records import PoolReport, TermClaim, Token
+    from callboard.core.records import NewJob, PoolReport, TermClaim, Token
 
 SCAN_MAX: Final = 10_000
 """The most rows scanned for one page of `in_order`. `SCAN_AT_ONCE` is the most per read."""
@@ -86,6 +88,12 @@ def key_held(job_id: str, holder: str, key: str | None) -> Conflict:
 def not_fresh() -> Conflict:
     """Return the error for a push of jobs that must all be new, when one exists."""
     return Conflict("one of the jobs is there already, and none was pushed")
+
+
+def push_unknown(why: str, jobs: Sequence[NewJob], cause: BaseException) -> PushOutcomeUnknown:
+    """Return the error for a push that was sent and got no answer."""
+    return PushOutcomeUnknown(f"{why}; whether the push was carried out is unknown: push again under the same ids, "
+                              "which makes no duplicates", tuple(ids_in(jobs)), cause=cause)
 
 
 def check_order(state: JobState, queue: str | None, limit: int) -> None:

@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar, overload
 
 from callboard.core.former_names import former_fields
 from callboard.core.records.jobs import Held, NewJob, Outcome, OutcomeKind, TakenJob, Token
-from callboard.core.storage.ids import id_after, ids_from
+from callboard.core.storage.ids import HEAD, id_after, ids_from
 
 T = TypeVar("T")
 
@@ -27,6 +27,11 @@ class NewBatch(NamedTuple):
 
     job: NewJob
     bodies: Sequence[bytes]
+
+    @property
+    def stored_id(self) -> str:
+        """The id under which the batch is stored."""
+        return self.job.id[:-4] + HEAD
 
     def at(self, position: int) -> NewJob:
         """Return the job at a position."""

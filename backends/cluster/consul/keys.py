@@ -25,7 +25,6 @@ from callboard.core.errors import CodecError
 from .client import CONFLICT, OK, Answer, rows
 
 if TYPE_CHECKING:
-    from callboard.core.errors import ClusterUnavailable
 
     from .client import ConsulClient
     from .leases import Lease
@@ -125,7 +124,7 @@ class Keys:
                  and (row := row_of(each)) is not None}
         own = found.get(self._id_key)
         if own is None or own.value != self.cluster_id.encode():
-            raise self._replaced()
+            raise self.client.unavailable("was emptied or replaced; start the node again")
         self._id_index = own.modified
         term, sequence = found.get(self.term), found.get(self.sequence)
         held = held_of(term, "") if term is not None else None
@@ -178,9 +177,6 @@ class Keys:
                 return None
             self.state()  # raises unless the id is still ours: somebody wrote it again
         raise self.client.unavailable("its keys were changed concurrently on every attempt")
-
-    def _replaced(self) -> ClusterUnavailable:
-        return self.client.unavailable("was emptied or replaced; start the node again")
 
 
 def held_of(row: KeyValue, key: str) -> HeldKey | None:

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import renew_in_children
-from callboard.backends.threads import started
+from callboard.backends.threads import join_thread, started
 from callboard.core.errors import ClusterUnavailable
 
 from .client import NOT_FOUND, OK
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 HOLD_S: Final = 10.0
 """The wait time of a blocking query. Consul adds up to a sixteenth."""
 _AGAIN_S: Final = (0.1, 0.5)
-_JOIN_S: Final = 5.0
 _LOG: Final = logging.getLogger(__name__)
 
 
@@ -85,5 +84,4 @@ class ConsulNotifier:
             threads = list(self._threads.values())
         self._client.close()
         for thread in threads:
-            if thread is not threading.current_thread():
-                thread.join(_JOIN_S)
+            join_thread(thread)

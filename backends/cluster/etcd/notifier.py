@@ -10,18 +10,17 @@ from typing import TYPE_CHECKING, Any, Final
 
 import grpc  # type: ignore[import-untyped]  # the package has no types
 
-from callboard.backends.threads import started
+from callboard.backends.threads import join_thread, started
 from callboard.core.errors import ClusterUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
 
     from .client import EtcdClient
 
 STREAM_S: Final = 60.0
 """The longest life of a watch stream. It is then restarted, in case it has failed silently."""
 _PAUSE_S: Final = 0.5
-_JOIN_S: Final = 5.0
 _LOG: Final = logging.getLogger(__name__)
 
 
@@ -60,8 +59,7 @@ class EtcdNotifier:
             if self._stream is not None:
                 self._stream.cancel()
             thread = self._thread
-        if thread is not None and thread is not threading.current_thread():
-            thread.join(timeout=_JOIN_S)
+        join_thread(thread)
 
     def _run(self) -> None:
         while not self._closing.is_set():
@@ -84,7 +82,7 @@ class EtcdNotifier:
         asked: queue.SimpleQueue[Any] = queue.SimpleQueue()
         for request in self._requests:
             asked.put(request)
-        stream = self._client.watch(_each(asked), STREAM_S * (0.5 + random.random() / 2))  # noqa: S311 - as above
+        stream = self._client.watch(iter(asked.get, None), STREAM_S * (0.5 + random.random() / 2))  # noqa: S311 - as above
         with self._lock:
             self._stream = stream
             if self._closing.is_set():
@@ -95,11 +93,5 @@ class EtcdNotifier:
                     return
                 self._notify()
         finally:
-            asked.put(None)
+            asked.put(None)  # ends the requests, which half-closes the stream
             stream.cancel()
-
-
-def _each(asked: queue.SimpleQueue[Any]) -> Iterator[Any]:
-    """Yield queued requests until None. Ending the requests half-closes the stream."""
-    while (request := asked.get()) is not None:
-        yield request

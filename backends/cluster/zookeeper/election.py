@@ -7,6 +7,7 @@ import threading
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.clock import SystemClock
+from callboard.backends.threads import started
 from callboard.core.codec import decode, encode
 from callboard.core.errors import ClusterUnavailable, CodecError
 from callboard.core.records import Term
@@ -162,7 +163,7 @@ class Election:
 
 def _dispose(session: Session) -> None:
     """End a session without waiting for it."""
-    threading.Thread(target=session.close, name="callboard-zookeeper-end", daemon=True).start()
+    started(session.close, "callboard-zookeeper-end")
 
 
 def _term_of(grant: Grant) -> Term | None:

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.clock import SystemClock
-from callboard.backends.threads import started
+from callboard.backends.threads import join_thread, started
 from callboard.core.errors import ClusterUnavailable
 
 from .layout import Grant, Paths, pack_grant, read_grant
@@ -107,8 +107,7 @@ class Alarms:
             self._closed = True
             self._heap.clear()
             self._wake.notify()
-        if self._thread is not None and self._thread is not threading.current_thread():
-            self._thread.join(_JOIN_S)
+        join_thread(self._thread)
 
     def _push(self, lease: Lease) -> None:
         lease.queued_s = lease.ends_s
@@ -300,11 +299,9 @@ class Leases:
             self._alarms.forget(lease)
 
 
-def close_all(sessions: list[Session], wait_s: float = _JOIN_S) -> None:
+def close_all(sessions: list[Session]) -> None:
     """End sessions, all at once."""
-    threads = [threading.Thread(target=one.close, name="callboard-zookeeper-end", daemon=True) for one in sessions]
-    for thread in threads:
-        thread.start()
-    ends_s = _clock.boot_s() + wait_s
+    threads = [started(one.close, "callboard-zookeeper-end") for one in sessions]
+    ends_s = _clock.boot_s() + _JOIN_S
     for thread in threads:
         thread.join(max(0.0, ends_s - _clock.boot_s()))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from callboard.backends.store.refusals import pool_view
@@ -99,14 +100,13 @@ class JobRow:
 
     def record_run(self, event: Event, now_ms: int, error: bytes | None) -> None:
         """Add the end of the current execution to the history."""
-        self._tell(RunRecord(self.token or Token(0, 0), self.node or "", self.assigned_ms or 0, self.taken_ms or 0,
-                             self.started_ms, now_ms, event.value, error))
+        run = RunRecord(self.token or Token(0, 0), self.node or "", self.assigned_ms or 0, self.taken_ms or 0,
+                        self.started_ms, now_ms, event.value, error)
+        self.history = add_run(self.history, run)
 
     def record_retry(self, now_ms: int) -> None:
         """Add an operator's retry to the history."""
-        self._tell(RunRecord(self.token or Token(0, 0), "", 0, 0, None, now_ms, Event.OPERATOR_RETRY.value))
-
-    def _tell(self, run: RunRecord) -> None:
+        run = RunRecord(self.token or Token(0, 0), "", 0, 0, None, now_ms, Event.OPERATOR_RETRY.value)
         self.history = add_run(self.history, run)
 
     def taken(self, token: Token) -> TakenJob:
@@ -180,21 +180,13 @@ class Heap:
         return entry[2].state in self._states and self._key(entry[2]) == entry[0]
 
 
-def _position(row: JobRow) -> int:
-    return row.position
-
-
-def _due(row: JobRow) -> int:
-    return row.due_ms  # 0 for an unroutable job, which matches no entry
-
-
 class QueueRow:
     """One queue: its ready rows by rank, those that must run alone, and counts by state."""
 
     def __init__(self) -> None:
         """Create an empty queue."""
-        self.ready = Heap([JobState.READY], _position)
-        self.delayed = Heap([JobState.DELAYED], _due)
+        self.ready = Heap([JobState.READY], attrgetter("position"))
+        self.delayed = Heap([JobState.DELAYED], attrgetter("due_ms"))  # an unroutable job's 0 matches no entry
         self.isolated: dict[int, JobRow] = {}
         self.counts: Counter[JobState] = Counter()
         self.ever: Counter[JobState] = Counter()  # totals by final state, including pruned jobs

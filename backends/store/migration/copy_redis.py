@@ -10,12 +10,7 @@ from contextlib import contextmanager
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from callboard.backends.resources import files
-from callboard.backends.store.redis.address import parse_address
-from callboard.backends.store.redis.client import RedisClient
-from callboard.backends.store.redis.options import RedisStoreOptions
-from callboard.backends.store.redis.part import HALF_COPIED, SCHEMA, check_schema, pack_arguments, run_script
-from callboard.backends.store.redis.scripts import Script
+from callboard.backends.store.redis.part import HALF_COPIED, SCHEMA, check_schema, pack_arguments
 from callboard.backends.store.redis.sessions import pack_info, pack_pools, view
 from callboard.core.cluster import counters
 from callboard.core.errors import StoreUnavailable
@@ -24,7 +19,6 @@ from callboard.core.records import JobState
 
 from .copying import NEVER_REPLACED, NOT_COPIED, taken_over, unreadable
 from .ledger import UNREADABLE, WRITE_MAX_BYTES
-from .links import WAIT_S
 from .records import FeedRecord, StoredEntry, StoredKey, StoredQueue, StoredSession, StoreHead
 from .redis_batches import NEW_KEYS, NEW_KEYS_OF_A_QUEUE, batch_query, batch_record, write_batch
 from .redis_keys import Commands, Keys, number, of_lua, text
@@ -50,11 +44,8 @@ class CopiedRedis:
 
     def __init__(self, url: str) -> None:
         """Create the client without connecting."""
-        address = parse_address(url)
-        self.name = address.shown
-        self._client = RedisClient(address, connect_s=RedisStoreOptions().connect_s, answer_s=WAIT_S, most=1)
-        self._keys = Keys(self._client, address.store_key)
-        self._script = Script.of("copy", files(__package__ or "").joinpath("copy.lua").read_text(encoding="utf-8"))
+        self._keys = Keys(url)
+        self.name = self._keys.client.address.shown
         self._new_id = secrets.token_hex(16)
         self._last = Counter(writes=1)  # the counters of the store's row
 
@@ -178,10 +169,10 @@ class CopiedRedis:
                 out.add("HSET", "store", field, value)
 
     def close(self) -> None:
-        self._client.close()
+        self._keys.client.close()
 
     def _run(self, *arguments: object) -> Any:
-        return run_script(self._client, self._script, self._client.address.store_key, pack_arguments(*arguments))[-1]
+        return self._keys.run("copy", *arguments)[-1]
 
     @contextmanager
     def _writing(self) -> Generator[Commands]:

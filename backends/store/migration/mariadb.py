@@ -10,8 +10,8 @@ from pymysql.err import MySQLError
 from callboard.backends.store.sql.mariadb import literals
 from callboard.backends.store.sql.mariadb.address import parse_address
 from callboard.backends.store.sql.mariadb.connection import MESSAGE_CHARS
-from callboard.backends.store.sql.mariadb.errors import code_of, translate
-from callboard.backends.store.sql.mariadb.schema import DENIED, connect_patiently, turn, versions_at
+from callboard.backends.store.sql.mariadb.errors import DENIED, code_of, translate
+from callboard.backends.store.sql.mariadb.schema import connect_patiently, turn, versions_at
 from callboard.backends.store.sql.statements import PREFIX
 
 from .links import WAIT_S, denied

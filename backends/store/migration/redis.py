@@ -9,9 +9,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
-from callboard.backends.store.redis.address import parse_address
-from callboard.backends.store.redis.client import RedisClient
-from callboard.backends.store.redis.options import RedisStoreOptions
 from callboard.backends.store.redis.part import SCHEMA, UNDER_WAY, check_schema
 from callboard.core.codec import decode
 from callboard.core.errors import CodecError, StoreError
@@ -19,7 +16,6 @@ from callboard.core.errors import CodecError, StoreError
 from . import entries
 from .entries import JOBS
 from .ledger import Entry, Ledger, Page
-from .links import WAIT_S
 from .redis_batches import NEW_KEYS, NEW_KEYS_OF_A_QUEUE
 from .redis_jobs import RedisJobs
 from .redis_keys import Commands, Keys, number, of_lua, pairs, text
@@ -44,10 +40,8 @@ class OldRedis:
 
     def __init__(self, url: str) -> None:
         """Create the client without connecting."""
-        address = parse_address(url)
-        self.name = address.shown
-        self._client = RedisClient(address, connect_s=RedisStoreOptions().connect_s, answer_s=WAIT_S, most=1)
-        self._keys = Keys(self._client, address.store_key)
+        self._keys = Keys(url)
+        self.name = self._keys.client.address.shown
         self._jobs = RedisJobs(self._keys)
 
     def stage(self) -> Stage:
@@ -132,7 +126,7 @@ class OldRedis:
 
     def close(self) -> None:
         """Close its connection."""
-        self._client.close()
+        self._keys.client.close()
 
     def _put(self, writes: int, ledger: bytes, puts: Sequence[Put]) -> None:
         """Write entries ahead of their batch's ledger. Writing one twice is harmless."""

@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import cache
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.resources import files
-from callboard.backends.store.redis.client import Refused, pack
+from callboard.backends.store.redis.address import parse_address
+from callboard.backends.store.redis.client import RedisClient, Refused, pack
+from callboard.backends.store.redis.options import RedisStoreOptions
 from callboard.backends.store.redis.part import SCHEMA, UNDER_WAY, pack_arguments, run_script
 from callboard.backends.store.redis.scripts import Script
 from callboard.core.codec import unpackb
 from callboard.core.errors import StoreError
 
+from .links import WAIT_S
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from callboard.backends.store.redis.client import RedisClient
     from callboard.core.kv.values import Put
 
 _AT_ONCE: Final = 1_000
@@ -26,18 +30,21 @@ _AT_ONCE: Final = 1_000
 class Keys:
     """The keys of one store, named without their common prefix."""
 
-    def __init__(self, client: RedisClient, store_key: bytes) -> None:
-        """Use the keys with the same prefix as `store_key`."""
-        self._client = client
-        self._store_key = store_key
-        self._head = store_key.removesuffix(b"store")
-        self._marks = Script.of("marks", files(__package__ or "").joinpath("marks.lua").read_text(encoding="utf-8"))
+    def __init__(self, url: str) -> None:
+        """Create the client without connecting."""
+        address = parse_address(url)
+        self.client = RedisClient(address, connect_s=RedisStoreOptions().connect_s, answer_s=WAIT_S, most=1)
+        self._head = address.store_key.removesuffix(b"store")
+
+    def run(self, script: str, *arguments: object) -> Sequence[Any]:
+        """Run a Lua script of this package, and return its reply."""
+        found: list[Any] = run_script(self.client, _script(script), self.client.address.store_key,
+                                      pack_arguments(*arguments))
+        return found[1:]
 
     def marks(self, action: str, *arguments: object) -> Sequence[Any]:
         """Run an operation of marks.lua. Return the previous write count, schema and ledger, and any data read."""
-        found: list[Any] = run_script(self._client, self._marks, self._store_key,
-                                      pack_arguments(action, UNDER_WAY, SCHEMA, *arguments))
-        return found[1:]
+        return self.run("marks", action, UNDER_WAY, SCHEMA, *arguments)
 
     def ask(self, command: str, key: str, *arguments: object) -> Any:
         """Run a command on a key.
@@ -95,9 +102,9 @@ class Keys:
 
     def _call(self, command: str, key: str, *arguments: bytes) -> Any:
         try:
-            return self._client.call(pack(command.encode(), *arguments))
+            return self.client.call(pack(command.encode(), *arguments))
         except Refused as error:
-            raise StoreError(f"job store {self._client.address.shown}: its key {self.whole_name(key)!a} can't be read "
+            raise StoreError(f"job store {self.client.address.shown}: its key {self.whole_name(key)!a} can't be read "
                              f"({str(error)[:200]}); if another program wrote it, remove it, and run the command "
                              "again", cause=error) from error
 
@@ -138,6 +145,11 @@ class Commands:
                 *(("HINCRBY", raw(key), [raw(field), raw(amount)])
                   for (key, field), amount in self._counts.items() if amount),
                 *self._single]
+
+
+@cache
+def _script(name: str) -> Script:
+    return Script.of(name, files(__package__ or "").joinpath(f"{name}.lua").read_text(encoding="utf-8"))
 
 
 def of_lua(data: bytes) -> Any:

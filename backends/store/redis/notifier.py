@@ -17,7 +17,7 @@ import redis
 from callboard.backends.forks import renew_in_children
 from callboard.backends.notifier import Listeners, keep_connected
 from callboard.backends.system import readable
-from callboard.backends.threads import started
+from callboard.backends.threads import join_thread, started
 from callboard.core.errors import QueueError
 
 from .client import Refused, pack
@@ -101,8 +101,7 @@ class RedisNotifier:
         if connection is not None:
             connection.disconnect()  # interrupts the listener thread's read
         for thread in (self._listener_thread, self._publisher):
-            if thread is not None and thread is not threading.current_thread():
-                thread.join(timeout=5.0)
+            join_thread(thread)
         self._listeners.clear()
 
     def after_fork(self) -> None:

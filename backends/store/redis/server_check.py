@@ -45,7 +45,8 @@ def inspect(client: RedisClient) -> str:
     if not _replays_scripts(client):
         raise StoreError(f"job store {shown}: its default user has not all rights, and so a restart would drop what "
                          "scripts wrote, which is every job: give it `~* &* +@all` (it may stay `off`)")
-    fsync = _setting(client, b"appendfsync")
+    setting = _call_if_allowed(client, b"CONFIG", b"GET", b"appendfsync")
+    fsync = bytes(setting[1]).decode() if setting else ""
     if fsync == "always":
         return "yes: appendonly is on with appendfsync always, an acknowledged push is on the server's disk"
     _warn(shown, f"appendfsync is {fsync or 'unknown'}: a crash of its machine loses the jobs of the last second or "
@@ -67,27 +68,20 @@ def _replays_scripts(client: RedisClient) -> bool:
     It replays as the default user, whose permissions it checks for transactions (redis issue 14541). If our user may
     not read those, assume that it does.
     """
-    try:
-        found: Any = client.call(pack(b"ACL", b"GETUSER", b"default"))
-    except Refused:
+    if (found := _call_if_allowed(client, b"ACL", b"GETUSER", b"default")) is None:
         return True
-    except StoreUnavailable as error:
-        if isinstance(error.cause, NoPermissionError):
-            return True
-        raise
     rights = dict(zip(found[::2], found[1::2], strict=False))
     commands, keys = rights.get(b"commands", b"+@all"), rights.get(b"keys", b"~*")
     return b"+@all" in commands.split() and (keys in {b"~*", b"allkeys"} if isinstance(keys, bytes) else b"*" in keys)
 
 
-def _setting(client: RedisClient, name: bytes) -> str:
-    """Return a server setting, or "" if this user may not read it."""
+def _call_if_allowed(client: RedisClient, *command: bytes) -> Any:
+    """Return a command's reply, or None if the server lacks the command or this user may not run it."""
     try:
-        found: Any = client.call(pack(b"CONFIG", b"GET", name))
-        return bytes(found[1]).decode() if found else ""
+        return client.call(pack(*command))
     except Refused:
-        return ""
+        return None
     except StoreUnavailable as error:
         if isinstance(error.cause, NoPermissionError):
-            return ""
+            return None
         raise

@@ -61,11 +61,6 @@ def _likeness(job: NewJob | NewBatch) -> tuple[object, ...]:
     return () if isinstance(job, NewBatch) else (shared_of(job), job.unique is None, MEMBER in job.id)
 
 
-def batch_id_of(batch: NewBatch) -> str:
-    """Return the id under which a multi-job batch is stored."""
-    return batch.job.id[:-4] + HEAD
-
-
 def slice_jobs(bodies: Sequence[bytes]) -> int:
     """Return the number of jobs in each slice of a multi-job batch."""
     return min(SLICE_MAX_JOBS, max(1, SLICE_BYTES * len(bodies) // (sum(map(len, bodies)) + 2 * len(bodies))))
@@ -74,7 +69,7 @@ def slice_jobs(bodies: Sequence[bytes]) -> int:
 def _batch_group(batch: NewBatch) -> list[object]:
     group, bodies = _group([batch.job]), batch.bodies
     per = slice_jobs(bodies)
-    group[6:8] = [batch_id_of(batch)], [join_pieces(bodies[at : at + per]) for at in range(0, len(bodies), per)]
+    group[6:8] = [batch.stored_id], [join_pieces(bodies[at : at + per]) for at in range(0, len(bodies), per)]
     return [*group, len(bodies), per]
 
 

@@ -33,16 +33,46 @@ __all__ = [
 def open_postgresql(
     url: str, *, options: SqlStoreOptions | None = None, time_ms: Callable[[int], int] | None = None
 ) -> SqlStore:
-    """Import the driver and open the store; see `postgresql.store.open_postgresql`."""
-    from .postgresql import store  # noqa: PLC0415 - psycopg is optional
+    """Open a job store in a PostgreSQL database, creating its tables if needed.
 
-    return store.open_postgresql(url, options=options or SqlStoreOptions(), time_ms=time_ms)
+    Args:
+        url: postgresql://USER:PASSWORD@HOST:PORT/DATABASE, optionally with libpq's parameters.
+        options: Settings, which should be the same for all processes on the database.
+        time_ms: For tests only. Maps the server's time to the store's.
+
+    Raises:
+        StoreUnavailable: The server can't be reached.
+        SchemaTooOld: The tables need `callboard migrate`.
+        SchemaTooNew: A newer callboard migrated the tables.
+        StoreError: The tables are missing, and this user may not create them.
+    """
+    from .postgresql.address import PostgresqlAddress  # noqa: PLC0415 - psycopg is optional
+    from .postgresql.store import PostgresqlStore  # noqa: PLC0415 - as above
+
+    options = options or SqlStoreOptions()
+    return PostgresqlStore(PostgresqlAddress(url, options.busy_s), options, time_ms)
 
 
 def open_mariadb(
     url: str, *, options: SqlStoreOptions | None = None, time_ms: Callable[[int], int] | None = None
 ) -> SqlStore:
-    """Import the driver and open the store; see `mariadb.store.open_mariadb`."""
-    from .mariadb import store  # noqa: PLC0415 - PyMySQL is optional
+    """Open a job store in a MariaDB or MySQL database, creating its tables if needed.
 
-    return store.open_mariadb(url, options=options or SqlStoreOptions(), time_ms=time_ms)
+    Args:
+        url: mariadb://USER:PASSWORD@HOST:PORT/DATABASE, with options such as ssl_ca; see `MariadbAddress`.
+        options: Settings, which should be the same for all processes on the database.
+        time_ms: For tests only. Maps the server's time to the store's.
+
+    Raises:
+        InvalidArgument: The address is invalid.
+        StoreUnavailable: The server is unreachable or unsuitable.
+        SchemaTooOld: The tables need `callboard migrate`.
+        SchemaTooNew: A newer callboard migrated the tables.
+        StoreError: The tables are missing, and this user may not create them.
+    """
+    from .mariadb.address import parse_address  # noqa: PLC0415 - PyMySQL is optional
+    from .mariadb.schema import prepare  # noqa: PLC0415 - as above
+    from .mariadb.store import MariadbStore  # noqa: PLC0415 - as above
+
+    address, options = parse_address(url), options or SqlStoreOptions()
+    return MariadbStore(address, prepare(address, options.busy_s, options.table_prefix), options, time_ms)

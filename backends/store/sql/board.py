@@ -24,6 +24,7 @@ from callboard.core.storage.wait_list_reads import LENGTHS_MAX
 from callboard.core.storage.wait_lists import ALONE, FLOW, FOR_ADMISSION, FOR_JOBS, SPANS, span_of
 
 from .columns import id_in
+from .range_cuts import index_key
 from .reads import page_of
 from .tx import Call, Part, Tx
 
@@ -47,7 +48,8 @@ class BoardPart(Part):
         refusals.check_order(state, queue, limit)
         with self._read_tx() as tx:
             if state is JobState.READY:
-                rows = tx.run("board.ready_after", queue, f"{ALONE}{queue}", *_behind(after or _FIRST), limit)
+                position, ref, _ = after or _FIRST
+                rows = tx.run("board.ready_after", queue, f"{ALONE}{queue}", *index_key(position, ref), limit)
                 marks = (mark for row in rows.fetchall() for mark in _marks((*row, ""), after, back=False))
                 page = list(islice(marks, limit))
                 scanned, more = len(page), len(page) == limit
@@ -175,21 +177,15 @@ def _rows(tx: Tx, state: JobState, last: PageMark | None, most: int) -> Sequence
         return tx.run("board.ended_before", int(state), position, *split_ref(ref), most).fetchall()
     first, till = SPANS[state]
     mark = last if last is not None and last.list_name >= first else _FIRST._replace(list_name=first)
-    return tx.run("board.lists_after", mark.list_name, *_behind(mark), till, most).fetchall()
-
-
-def _behind(mark: PageMark) -> tuple[int, int, int]:
-    """Return the index key (place, pack, till) above which ranges have jobs after the mark."""
-    batch, at = split_ref(mark.ref)
-    return mark.position, batch, at + 1
+    return tx.run("board.lists_after", mark.list_name, *index_key(mark.position, mark.ref), till, most).fetchall()
 
 
 def _marks(run: tuple[Any, ...], after: PageMark | None, *, back: bool) -> Iterator[PageMark]:
     """Yield the marks of a range's jobs in either direction, resuming at `after` if that lies in the range."""
     position, batch, first, till, wait_list = run[:5]
     low, high = ref_of(batch, first), ref_of(batch, till)
-    if after is not None and after.position == position and wait_list in {"",
-                                                                          after.list_name} and low <= after.ref < high:
+    if (after is not None and after.position == position and wait_list in {"", after.list_name}
+            and low <= after.ref < high):
         low, high = (low, after.ref) if back else (after.ref + 1, high)
     return (PageMark(position, ref, wait_list) for ref in range(low, high)[:: -1 if back else 1])
 

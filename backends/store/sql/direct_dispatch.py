@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from callboard.core.records import DirectDispatch, Epoch
 
     from .new_jobs import Alike
-    from .tx import Tx
+    from .tx import StoreRow, Tx
 
 _SEPARATOR: Final = " "
 
@@ -75,10 +75,16 @@ class DirectDispatcher:
 
 
 class DirectDispatchStore(SqlStore):
-    """A store that supports direct dispatch."""
+    """A store on a database server, whose clock it uses. It supports direct dispatch."""
 
+    _time_ms: Callable[[int], int] | None
+    """For tests only: maps the server's time to the store's."""
     _subscribed: frozenset[SessionId] = frozenset()
     """This process's sessions that listen for directly dispatched jobs."""
+
+    def _now_ms(self, row: StoreRow) -> int:
+        server_ms: int = row.clock[0]
+        return server_ms if self._time_ms is None else self._time_ms(server_ms)
 
     def _is_listening(self) -> bool:
         """Return True if this process receives notifications while the server is reachable."""

@@ -28,7 +28,7 @@ from callboard.core.storage.wait_lists import LATER, UNROUTABLE, span_of
 from .columns import id_in, storable, unpack_queues
 from .dialect import Fence
 from .expiries import put_expiries
-from .range_cuts import Cuts, Locked, Table, grids
+from .range_cuts import Cuts, Locked, Table, grids, index_key
 from .release import expire, has_expired, release, release_reads
 from .tx import DELAYED, READY, Part, Tx, again
 
@@ -142,8 +142,8 @@ class LeaderPart(Part):
         return moved
 
     def _read_ahead(self, backlog: Backlog) -> None:
-        newer = "leader.due_after", *_spot(*backlog.newest), READ_MAX
-        older = "leader.due_before", *_spot(*backlog.oldest), READ_MAX
+        newer = "leader.due_after", *index_key(*backlog.newest), READ_MAX
+        older = "leader.due_before", *index_key(*backlog.oldest), READ_MAX
         with self._read_tx(newer, older) as tx:
             backlog.saw_newer(tx.run(*newer), tx.now_ms)
             backlog.saw_older(tx.run(*older).fetchall())
@@ -156,12 +156,6 @@ class LeaderPart(Part):
 
 VIEWS: Final = (("leader.pools",), ("leader.held",), ("leader.sessions",))
 """The calls that `session_views` runs."""
-
-
-def _spot(due_ms: int, ref: int) -> tuple[int, int, int]:
-    """Return a range's key in the wait-list index, given the ref of its last job."""
-    batch, at = split_ref(ref)
-    return due_ms, batch, at + 1
 
 
 def _shares(runs: Iterable[Due], limit: int, given: Mapping[Due, int]) -> list[tuple[Due, int]]:

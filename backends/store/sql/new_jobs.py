@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.caches import transient_cache
 from callboard.core.records import NewBatch, NewJob
 from callboard.core.storage.batches import SHARED, join_pieces, options_of, pack_options, shared_of
-from callboard.core.storage.ids import HEAD
 from callboard.core.storage.placement import pushed_due_ms, pushed_expiry_ms, pushed_spot, waits_for_others
 from callboard.core.storage.wait_lists import state_in
 
@@ -57,18 +56,13 @@ class Alike(NamedTuple):
         return state_in(self.spot.list_name)
 
 
-def batch_id(batch: NewBatch) -> str:
-    """Return the batch's stored id."""
-    return batch.job.id[:-4] + HEAD
-
-
 def rows_of(parts: Sequence[NewJob | NewBatch], now_ms: int, aging_s: Mapping[str, float]) -> list[Alike]:
     """Convert jobs to rows, keeping their order. `aging_s` is keyed by queue."""
     groups: list[Alike] = []
     for kind, following in groupby(parts, type):
         some: list[Any] = list(following)
         if kind is NewBatch:
-            groups += [_group(batch.job, [(batch_id(batch), None, join_pieces(batch.bodies), len(batch.bodies))],
+            groups += [_group(batch.job, [(batch.stored_id, None, join_pieces(batch.bodies), len(batch.bodies))],
                               now_ms, aging_s[batch.job.queue]) for batch in some]
         else:
             groups += [_group(jobs[0], [(job.id, job.unique, job.body, 1) for job in jobs], now_ms,

@@ -46,7 +46,6 @@ _BEFORE_ALL: Final = (-(1 << 63), 0, 0)
 _PURGED: Final = LIVE - {JobState.RUNNING}
 _ANY_TERM: Final = -1
 """A term number below every term of an adopted cluster."""
-_BATCH_ROWS: Final = 2_000
 
 
 class OperatorPart(Part):
@@ -322,11 +321,11 @@ class AgingPart(Part):
         ranked = batch = till = 0
         while True:
             with self._write_tx() as tx:
-                rows = tx.run("aging.ready_after", batch, last, queue, ALONE + queue, _BATCH_ROWS, till).fetchall()
+                rows = tx.run("aging.ready_after", batch, last, queue, ALONE + queue, BATCH_ROWS, till).fetchall()
                 tx.many("changes.move", [
                     (row[3], storable(ready_spot(Placed(queue, *row[4:]), tx.aging_s(queue)).position), *row[:3])
                     for row in rows])
             ranked += int(sum(row[2] - row[1] for row in rows))
-            if len(rows) < _BATCH_ROWS:
+            if len(rows) < BATCH_ROWS:
                 return ranked
             batch, _, till = rows[-1][:3]

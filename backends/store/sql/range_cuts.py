@@ -11,6 +11,7 @@ from enum import Enum
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.storage.batches import split_ref
 from callboard.core.storage.ranges import rest_of
 
 from .expiries import drop_expiries, put_expiries
@@ -34,6 +35,12 @@ class Table(Enum):
     WAITS = "waits"
     HANDS = "hands"
     ENDS = "ends"
+
+
+def index_key(position: int, ref: int) -> tuple[int, int, int]:
+    """Return the key (place, pack, till) in the wait-list index of a range that ends with this job."""
+    batch, at = split_ref(ref)
+    return position, batch, at + 1
 
 
 def grids(tx: Tx, name: str, keys: Sequence[Key], *values: object) -> list[Call]:

@@ -13,8 +13,8 @@ from kit import eventually
 from storekit import job
 
 from callboard.backends.durable.step_history import StepHistory, jobs_come_from
+from callboard.backends.notifier import SubscriptionHandle
 from callboard.backends.relay import commits, server, wire
-from callboard.backends.relay.notifier import RelaySubscription
 from callboard.backends.relay.store import RelayStore
 from callboard.backends.store.sql.kv import KvPart
 from callboard.backends.system import readable
@@ -300,7 +300,7 @@ def test_oversized_call_goes_to_the_store_directly(relay, monkeypatch):
 @in_memory
 def test_notifications_pass_both_ways_and_subscriptions_end_with_their_process(relay, monkeypatch):
     notified, closed, listen = threading.Event(), threading.Semaphore(0), relay.rig.store.listen
-    monkeypatch.setattr(relay.rig.store, "listen", lambda *args: listen(*args) and RelaySubscription(closed.release))
+    monkeypatch.setattr(relay.rig.store, "listen", lambda *args: listen(*args) and SubscriptionHandle(closed.release))
     relay.store.listen("job-a", notified.set)
     relay.store.listen("job-b", notified.set).close()
     assert closed.acquire(timeout=WAIT_S)

@@ -7,34 +7,21 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store.sql.caller_transaction import LoopConnection, driver_connection
-from callboard.backends.store.sql.mariadb.connection import MESSAGE_CHARS, Rows
+from callboard.backends.store.sql.dialect import ImmediateConnection, Rows
+from callboard.backends.store.sql.mariadb.connection import MESSAGE_CHARS
 from callboard.backends.store.sql.mariadb.errors import code_of, translate
 from callboard.backends.store.sql.mariadb.literals import statement
 from callboard.core.errors import InvalidArgument
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Sequence
+    from collections.abc import Generator, Sequence
 
 CURSORS: Final = {"aiomysql": "aiomysql.cursors", "asyncmy": "asyncmy.cursors"}
 _NO_SAVEPOINT: Final = 1305
 _DRIVERS: Final = {"pymysql": "pymysql.cursors", "MySQLdb": "MySQLdb.cursors"}
 
 
-def send(connection: LoopConnection, text: str) -> Rows:
-    """Run SQL without placeholders on an async connection."""
-    cursors: Any = import_module(CURSORS[connection.driver])
-
-    async def run() -> Rows:
-        async with connection.raw.cursor(cursors.Cursor) as cursor:
-            await cursor.execute(text)
-            rows = list(await cursor.fetchall()) if cursor.description else []
-            return Rows(len(rows) if cursor.description else cursor.rowcount, rows, cursor.lastrowid or 0)
-
-    found: Rows = connection.wait(run)
-    return found
-
-
-class CallerConnection:
+class CallerConnection(ImmediateConnection):
     """A `Connection` on the caller's connection. It runs statements one by one, and ignores custom row types."""
 
     is_on_our_server = True
@@ -49,17 +36,8 @@ class CallerConnection:
         """Run a statement and return its last part's result. Values never contain a semicolon; see `literals`."""
         return [self.send(part) for part in statement(text).filled(values).split(";")][-1]
 
-    def do(self, text: str, values: Sequence[object] = (), /) -> None:
-        self.run(text, values)
-
-    def ask(self, text: str, values: Sequence[object], sink: Callable[[list[Any]], None], /) -> None:
-        sink(self.run(text, values).fetchall())
-
     def many(self, text: str, rows: Sequence[tuple[object, ...]], /) -> int:
         return sum(self.send(part).rowcount for part in statement(text).for_rows(rows, MESSAGE_CHARS)) if rows else 0
-
-    def later(self, text: str, values: Sequence[object], sink: Callable[[list[Any]], None], /) -> None:
-        """Do nothing, because the caller's commit can't be observed."""
 
     def begins_by_itself(self) -> bool:
         """Return True if the driver knows that autocommit is off."""
@@ -101,7 +79,7 @@ class CallerConnection:
         """Run SQL without placeholders."""
         self._cursor.execute(text)
         rows = list(self._cursor.fetchall()) if self._cursor.description else []
-        return Rows(len(rows) if self._cursor.description else self._cursor.rowcount, rows, self._cursor.lastrowid or 0)
+        return Rows(rows, len(rows) if self._cursor.description else self._cursor.rowcount, self._cursor.lastrowid or 0)
 
 
 class LoopCaller(CallerConnection):
@@ -116,7 +94,16 @@ class LoopCaller(CallerConnection):
         return False
 
     def send(self, text: str) -> Rows:
-        return send(self._connection, text)
+        cursors: Any = import_module(CURSORS[self._connection.driver])
+
+        async def run() -> Rows:
+            async with self._raw.cursor(cursors.Cursor) as cursor:
+                await cursor.execute(text)
+                rows = list(await cursor.fetchall()) if cursor.description else []
+                return Rows(rows, len(rows) if cursor.description else cursor.rowcount, cursor.lastrowid or 0)
+
+        found: Rows = self._connection.wait(run)
+        return found
 
 
 def _caller_of(given: object) -> CallerConnection:

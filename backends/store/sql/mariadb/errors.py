@@ -64,8 +64,8 @@ _MEANS: Final = {
 }
 _TIMES_OUT: Final = (1969, 3024)  # MariaDB's, MySQL's
 _NOT_OURS: Final = frozenset({ER.NO_SUCH_TABLE, ER.BAD_FIELD_ERROR, ER.BAD_TABLE_ERROR, 1932, 4091})
-_DENIED: Final = frozenset({ER.TABLEACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_ERROR,
-                            ER.SPECIFIC_ACCESS_DENIED_ERROR})
+DENIED: Final = frozenset({ER.TABLEACCESS_DENIED_ERROR, ER.DBACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_ERROR,
+                           ER.SPECIFIC_ACCESS_DENIED_ERROR})
 
 
 def code_of(error: BaseException) -> int:
@@ -120,7 +120,7 @@ def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 -
         return StoreUnavailable(f"{what}: can't be reached, or the connection was lost ({text})", cause=error)
     if code in _NOT_OURS:
         return StoreReset(f"{what}: its tables are gone or have changed ({text})", cause=error)
-    if code in _DENIED:
+    if code in DENIED:
         return StoreError(f"{what}: the user's rights do not suffice ({text})", cause=error)
     if code == ER.NET_PACKET_TOO_LARGE:
         return StoreError(f"{what}: too much for one message; raise the server's max_allowed_packet", cause=error)

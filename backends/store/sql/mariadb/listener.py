@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence
 
     from callboard.backends.notifier import Notifier
-    from callboard.backends.store.sql.mariadb.connection import Raw
+    from callboard.backends.store.sql.mariadb.connection import Driver
 
 _LOG: Final = logging.getLogger(__name__)
 POLL_S: Final = 0.02
@@ -45,7 +45,7 @@ class Listener:
     """The receiver of other processes' notifications. It has its own connection and calls the local subscribers."""
 
     def __init__(
-        self, connect: Callable[[float], Raw], statements: Mapping[str, str], here: Notifier, sender: str, *,
+        self, connect: Callable[[float], Driver], statements: Mapping[str, str], here: Notifier, sender: str, *,
         callers: bool
     ) -> None:
         """Set up the listener without starting it.
@@ -69,7 +69,7 @@ class Listener:
         self._polls_until_s = 0.0
         self._is_down = False
         self._closed = False
-        self._raw: Raw | None = None
+        self._raw: Driver | None = None
         self._thread: threading.Thread | None = None
         self.is_listening = False
 

@@ -6,27 +6,27 @@ import logging
 import secrets
 import threading
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from pymysql.constants import ER
 from pymysql.err import MySQLError
 
 from callboard.backends.forks import renew_in_children
-from callboard.backends.notifier import Notifier, SubscriptionHandle, keep_connected
+from callboard.backends.notifier import Notifier, keep_connected
 from callboard.backends.socket_notifier import SocketNotifier
 from callboard.backends.store.sql.columns import ASSIGNMENT, taken
 from callboard.backends.store.sql.mariadb.connection import READ_TIMEOUT_S, MariadbConnection
 from callboard.backends.store.sql.mariadb.errors import code_of
 from callboard.backends.store.sql.mariadb.listener import Listener, key_of
 from callboard.backends.store.sql.mariadb.literals import Listed, Many, Written, statement
-from callboard.backends.threads import started
+from callboard.backends.threads import join_thread, started
 from callboard.core.errors import QueueError, StoreUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.backends.store.sql.mariadb.connection import Raw
+    from callboard.backends.store.sql.mariadb.connection import Driver
     from callboard.backends.store.sql.tx import Call
     from callboard.core.ports import Subscription
     from callboard.core.records import SessionId, TakenJob
@@ -48,7 +48,7 @@ class MariadbNotifier:
     """
 
     def __init__(
-        self, connect: Callable[[float], Raw], statements: Mapping[str, str], subject: str, wait_s: float, *,
+        self, connect: Callable[[float], Driver], statements: Mapping[str, str], subject: str, wait_s: float, *,
         callers: bool = False,
     ) -> None:
         """Set up the notifier, which connects at the first subscription or notification.
@@ -86,16 +86,17 @@ class MariadbNotifier:
 
     def listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
         """Call `callback` at each notification on `topic`, until the subscription is closed."""
-        here = self._here.listen(topic, callback)
-        near: Subscription | None = None
+        subscription = ExitStack()
+        subscription.callback(lambda: self._listener.forget(topic))
+        subscription.callback(self._here.listen(topic, callback).close)
         with suppress(StoreUnavailable):  # no safe directory for sockets, so only the table is used
-            near = self._near.listen(topic, callback)
+            subscription.callback(self._near.listen(topic, callback).close)
         self._listener.start()
         with self._lock:
             self._start()
             self._changed.notify_all()
         self._listener.wait_for(topic, self._wait_s)
-        return _Handle(self, topic, here, near)
+        return subscription
 
     def notify(self, topic: str) -> None:
         """Notify listeners on this machine now, and others in the background. Never blocks or raises."""
@@ -129,10 +130,6 @@ class MariadbNotifier:
         """Return True if notifications from the server are being received."""
         return self._listener.is_listening
 
-    def forget(self, topic: str) -> None:
-        """Record that a subscription has closed."""
-        self._listener.forget(topic)
-
     def close(self) -> None:
         """Stop sending and receiving notifications."""
         self._listener.end()
@@ -142,8 +139,7 @@ class MariadbNotifier:
                 self._unsent.add(self._listener.own)  # ends the server-side wait
             self._changed.notify_all()
             thread = self._thread
-        if thread is not None and thread is not threading.current_thread():
-            thread.join(timeout=5.0)
+        join_thread(thread)
         self._listener.join()
         self._near.close()
         self._here.close()
@@ -234,27 +230,6 @@ class MariadbNotifier:
                 raise
             connection.run(self._statements["notifications.drop_all"])  # a full table rejects even existing topics
             connection.send([notify_sql])
-
-
-class _Handle:
-    """One listener; `callboard.core.ports.Subscription`."""
-
-    def __init__(self, notifier: MariadbNotifier, topic: str, here: SubscriptionHandle,
-                 near: Subscription | None) -> None:
-        """Remember what to close."""
-        self._notifier: MariadbNotifier | None = notifier
-        self._topic = topic
-        self._here = here
-        self._near = near
-
-    def close(self) -> None:
-        """Unsubscribe. Idempotent."""
-        notifier, self._notifier = self._notifier, None
-        if notifier is not None:
-            self._here.close()
-            if self._near is not None:
-                self._near.close()
-            notifier.forget(self._topic)
 
 
 # Fetching of directly dispatched jobs. Notifications have no payload here, so each one triggers a read.

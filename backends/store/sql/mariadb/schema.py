@@ -12,7 +12,7 @@ from pymysql.err import MySQLError
 from callboard.backends.store import refusals
 from callboard.backends.store.sql.creation import schema_statements
 from callboard.backends.store.sql.mariadb.connection import connect
-from callboard.backends.store.sql.mariadb.errors import code_of, translate
+from callboard.backends.store.sql.mariadb.errors import DENIED, code_of, translate
 from callboard.backends.store.sql.mariadb.flavor import MYSQL, Flavor, Timeouts
 from callboard.backends.store.sql.statements import PREFIX
 from callboard.backends.store.sql.versions import Versions, has_tables, readable_versions
@@ -23,14 +23,12 @@ if TYPE_CHECKING:
     from typing import Any
 
     from callboard.backends.store.sql.mariadb.address import MariadbAddress
-    from callboard.backends.store.sql.mariadb.connection import Raw
+    from callboard.backends.store.sql.mariadb.connection import Driver
 
 PACKET_MIN_BYTES: Final = 8 << 20
 """The minimum max_allowed_packet. A job body of 1 MiB doubles in size in a statement."""
 MIGRATION_TIMEOUT_S: Final = 3_600
 """The read timeout for schema changes, which are slow on large tables."""
-DENIED: Final = frozenset({ER.TABLEACCESS_DENIED_ERROR, ER.DBACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_ERROR,
-                           ER.SPECIFIC_ACCESS_DENIED_ERROR})
 _SERVER: Final = (
     "SELECT @@version, @@max_allowed_packet, @@innodb_flush_log_at_trx_commit, @@log_bin, @@binlog_format, "
     "@@sync_binlog")
@@ -86,7 +84,7 @@ def flavor_at(address: MariadbAddress) -> Flavor:
 
 
 @contextmanager
-def _connected(address: MariadbAddress) -> Generator[Raw]:
+def _connected(address: MariadbAddress) -> Generator[Driver]:
     try:
         with closing(connect(address)) as raw:
             yield raw
@@ -94,13 +92,13 @@ def _connected(address: MariadbAddress) -> Generator[Raw]:
         raise translate(error, address.name) from error
 
 
-def _ask(raw: Raw, text: str) -> tuple[tuple[Any, ...], ...]:
+def _ask(raw: Driver, text: str) -> tuple[tuple[Any, ...], ...]:
     with raw.cursor() as cursor:
         cursor.execute(text)
         return tuple(cursor.fetchall())
 
 
-def _inspect(raw: Raw, name: str) -> Server:
+def _inspect(raw: Driver, name: str) -> Server:
     ((version, packet_max_bytes, flush, log_bin, log_format, sync_binlog),) = _ask(raw, _SERVER)
     if packet_max_bytes < PACKET_MIN_BYTES:
         raise StoreUnavailable(f"job store {name}: the server takes messages of {packet_max_bytes:,} bytes only; set "
@@ -115,7 +113,7 @@ def _inspect(raw: Raw, name: str) -> Server:
     return Server(raw.flavor, version, packet_max_bytes, unsynced, galera)
 
 
-def versions_at(raw: Raw, name: str, prefix: str) -> Versions:
+def versions_at(raw: Driver, name: str, prefix: str) -> Versions:
     """Read the schema versions on this connection. Raises the driver's errors."""
     try:
         has = _ask(raw, f"SELECT version_num FROM {prefix}schema")  # noqa: S608 - a checked name
@@ -129,14 +127,14 @@ def versions_at(raw: Raw, name: str, prefix: str) -> Versions:
     return readable_versions(name, [row[0] for row in has], [row[0] for row in needs])
 
 
-def connect_patiently(address: MariadbAddress, wait_s: float) -> Raw:
+def connect_patiently(address: MariadbAddress, wait_s: float) -> Driver:
     """Connect for schema changes, with no statement timeout and lock waits longer than `wait_s`."""
     lock_s = round(wait_s) + 30
     return connect(address, MIGRATION_TIMEOUT_S, Timeouts(0, lock_s, lock_s))
 
 
 @contextmanager
-def turn(raw: Raw, address: MariadbAddress, wait_s: float, prefix: str) -> Generator[None]:
+def turn(raw: Driver, address: MariadbAddress, wait_s: float, prefix: str) -> Generator[None]:
     """Hold the lock for schema changes. After an error, closing the connection releases it."""
     lock = f"{prefix}{sha256(address.database.encode()).hexdigest()}"[:64]
     if _ask(raw, f"SELECT GET_LOCK('{lock}', {max(1, round(wait_s))})") != ((1,),):

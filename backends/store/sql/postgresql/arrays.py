@@ -7,11 +7,14 @@ import struct
 from functools import cache
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from psycopg.adapt import Dumper
+from psycopg.adapt import AdaptersMap, Dumper
 from psycopg.pq import Format
+from psycopg.types.numeric import Int8BinaryDumper
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+    from psycopg.abc import AdaptContext
 
 _CAST: Final = re.compile(r"\$(\d+)::(\w+)\[\]")
 _HEADER: Final = struct.Struct(">iiIii")  # dimensions, has nulls, element type, length, lower bound
@@ -21,9 +24,11 @@ _INT: Final = struct.Struct(">iq")
 
 
 class Array:
-    """Values of one type, which may include None."""
+    """Values of one type, which may include None. `oid` and `element` are PostgreSQL's array and value types."""
 
     __slots__ = ("values",)
+    oid: ClassVar[int]
+    element: ClassVar[int]
 
     def __init__(self, values: Sequence[Any]) -> None:
         """Keep the values."""
@@ -36,55 +41,16 @@ class Array:
     def __hash__(self) -> int:
         return len(self.values)
 
-
-class Ints(Array):
-    """bigint[]."""
-
-    __slots__ = ()
-
-
-class Texts(Array):
-    """text[]."""
-
-    __slots__ = ()
-
-
-class Blobs(Array):
-    """bytea[]."""
-
-    __slots__ = ()
-
-
-def array(values: Sequence[Any]) -> Array:
-    """Wrap integers or strings, judging by the first value. The statement's cast gives an empty array its type."""
-    return Texts(values) if values and isinstance(values[0], str) else Ints(values)
-
-
-class _ArrayDumper(Dumper):
-    format = Format.BINARY
-    element: ClassVar[int]
-
     @staticmethod
     def pack(value: Any) -> bytes:
         """Encode one value with a length prefix."""
         raise NotImplementedError
 
-    def dump(self, obj: Array) -> bytes:
-        """Encode the array in PostgreSQL's binary format."""
-        values, batch = obj.values, self.pack
-        if not values:
-            return _HEADER.pack(0, 0, self.element, 0, 0)[:12]
-        nulls = None in values
-        if values.count(values[0]) == len(values):  # encode a shared value only once
-            packed = [_NULL if nulls else batch(values[0])] * len(values)
-        else:
-            packed = [_NULL if value is None else batch(value) for value in values] if nulls else [*map(batch, values)]
-        return b"".join([_HEADER.pack(1, nulls, self.element, len(values), 1), *packed])
 
+class Ints(Array):
+    """bigint[]."""
 
-class IntsDumper(_ArrayDumper):
-    """The encoder for `Ints`."""
-
+    __slots__ = ()
     oid = 1016
     element = 20
 
@@ -93,9 +59,10 @@ class IntsDumper(_ArrayDumper):
         return _INT.pack(8, value)
 
 
-class TextsDumper(_ArrayDumper):
-    """The encoder for `Texts`."""
+class Texts(Array):
+    """text[]."""
 
+    __slots__ = ()
     oid = 1009
     element = 25
 
@@ -105,9 +72,10 @@ class TextsDumper(_ArrayDumper):
         return _LENGTH.pack(len(data)) + data
 
 
-class BlobsDumper(_ArrayDumper):
-    """The encoder for `Blobs`."""
+class Blobs(Array):
+    """bytea[]."""
 
+    __slots__ = ()
     oid = 1001
     element = 17
 
@@ -116,7 +84,38 @@ class BlobsDumper(_ArrayDumper):
         return _LENGTH.pack(len(value)) + value
 
 
-DUMPERS: Final = ((Ints, IntsDumper), (Texts, TextsDumper), (Blobs, BlobsDumper))
+def array(values: Sequence[Any]) -> Array:
+    """Wrap integers or strings, judging by the first value. The statement's cast gives an empty array its type."""
+    return Texts(values) if values and isinstance(values[0], str) else Ints(values)
+
+
+class _ArrayDumper(Dumper):
+    format = Format.BINARY
+
+    def __init__(self, cls: type[Array], context: AdaptContext | None = None) -> None:
+        super().__init__(cls, context)
+        self.oid = cls.oid
+
+    def dump(self, obj: Array) -> bytes:
+        """Encode the array in PostgreSQL's binary format."""
+        values, pack = obj.values, obj.pack
+        if not values:
+            return _HEADER.pack(0, 0, obj.element, 0, 0)[:12]
+        nulls = None in values
+        if values.count(values[0]) == len(values):  # encode a shared value only once
+            packed = [_NULL if nulls else pack(values[0])] * len(values)
+        else:
+            packed = [_NULL if value is None else pack(value) for value in values] if nulls else [*map(pack, values)]
+        return b"".join([_HEADER.pack(1, nulls, obj.element, len(values), 1), *packed])
+
+
+def register_dumpers(adapters: AdaptersMap) -> None:
+    """Make a connection or cursor encode these arrays, and every integer as a bigint."""
+    adapters.register_dumper(int, Int8BinaryDumper)
+    for kind in (Ints, Texts, Blobs):
+        adapters.register_dumper(kind, _ArrayDumper)
+
+
 KINDS: Final[dict[str, type[Array]]] = {
     "bigint": Ints, "smallint": Ints, "integer": Ints, "text": Texts, "bytea": Blobs,
 }

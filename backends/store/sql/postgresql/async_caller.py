@@ -7,12 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 import psycopg
 from psycopg.rows import tuple_row
-from psycopg.types.numeric import Int8BinaryDumper
 
 from callboard.backends.store.sql.dialect import Rows
 from callboard.core.errors import InvalidArgument
 
-from .arrays import DUMPERS, Array
+from .arrays import Array, register_dumpers
 from .caller import Caller
 from .errors import translate
 from .text import ours
@@ -68,9 +67,7 @@ def visit_loop(connection: LoopConnection, name: str) -> Generator[LoopCaller]:
 
 async def _by_psycopg(raw: psycopg.AsyncConnection[Any], statement: str, values: Sequence[object]) -> Rows:
     async with psycopg.AsyncRawCursor(raw, row_factory=tuple_row) as cursor:
-        cursor.adapters.register_dumper(int, Int8BinaryDumper)
-        for kind, dumper in DUMPERS:
-            cursor.adapters.register_dumper(kind, dumper)
+        register_dumpers(cursor.adapters)
         await cursor.execute(ours(statement), values, prepare=False, binary=True)
         return Rows(await cursor.fetchall() if cursor.description else [], cursor.rowcount)
 

@@ -2,31 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
+
+from callboard.backends.store.sql.dialect import ImmediateConnection
 
 from .arrays import columns
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from callboard.backends.store.sql.dialect import Rows
+    from collections.abc import Sequence
 
 
-class Caller:
+
+class Caller(ImmediateConnection):
     """A `Connection` that runs statements in the caller's transaction."""
-
-    def run(self, statement: str, values: Sequence[object] = (), /) -> Rows:
-        """Run a statement."""
-        raise NotImplementedError
-
-    def do(self, statement: str, values: Sequence[object] = (), /) -> None:
-        self.run(statement, values)
-
-    def ask(self, statement: str, values: Sequence[object], sink: Callable[[list[Any]], None], /) -> None:
-        sink(self.run(statement, values).fetchall())
 
     def many(self, statement: str, rows: Sequence[tuple[object, ...]], /) -> int:
         return self.run(statement, columns(statement, rows)).rowcount
-
-    def later(self, statement: str, values: Sequence[object], sink: Callable[[list[Any]], None], /) -> None:
-        """Do nothing, because the caller's commit can't be observed."""

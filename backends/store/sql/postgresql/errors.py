@@ -38,11 +38,6 @@ _GONE: Final = frozenset({"42P01", "42703", "3F000"})  # no such table, column, 
 _BAD_VALUES: Final = frozenset({"22021", "22P05", "22001", "22003"})
 
 
-def is_clash(error: psycopg.Error) -> bool:
-    """Return True for a conflict that a retry may resolve, including a lost race to create a key-value entry."""
-    return error.sqlstate in _CLASHES or (is_taken(error) and (error.diag.table_name or "").endswith("_notes"))
-
-
 def is_taken(error: psycopg.Error) -> bool:
     """Return True for a unique violation."""
     return error.sqlstate == "23505"
@@ -91,7 +86,7 @@ def translate(error: psycopg.Error, name: str) -> QueueError:
     text = first_line(error)
     code = error.sqlstate or (_FULL if is_full(error) else "")
     what = f"job store {name}"
-    if is_clash(error):
+    if code in _CLASHES:
         return Clash(f"{what}: conflict with another transaction ({text})", cause=error)
     if code in _GONE:
         return StoreReset(f"{what}: its tables are gone or have changed ({text})", cause=error)

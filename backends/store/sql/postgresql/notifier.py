@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from callboard.core.records import TakenJob
 
     from .connection import PostgresqlConnection
-    from .notify_connection import NotifyConnection
 
 SEPARATOR: Final = "\n"
 """The separator between a dispatched job's topic and its payload."""
@@ -39,16 +38,19 @@ class PostgresqlNotifier:
     milliseconds.
     """
 
-    def __init__(self, line: NotifyConnection, channel: str, wait_s: float, statements: Mapping[str, str]) -> None:
+    def __init__(self, join: Callable[[PostgresqlNotifier], None], wake: Callable[[], None], channel: str,
+                 wait_s: float, statements: Mapping[str, str]) -> None:
         """Set up the notifier, which connects at the first subscription or notification.
 
         Args:
-            line: The shared connection.
-            channel: This installation's shared channel.
+            join: Makes the shared `NotifyConnection` serve this notifier until it is `closed`.
+            wake: Wakes that connection's thread.
+            channel: This installation's shared channel, with which the names of its others begin.
             wait_s: The time the first `listen` waits for the server. After that, listening starts in the background.
             statements: The dialect's statements.
         """
-        self._line = line
+        self._join_connection = join
+        self._wake = wake
         self.channel = channel
         self._wait_s = wait_s
         self._statements = statements
@@ -83,7 +85,7 @@ class PostgresqlNotifier:
                 confirmed = self._confirmed.setdefault(channel, threading.Event())
         self._join()
         if self._polls or not confirmed.is_set():
-            self._line.nudge()
+            self._wake()
         self._listens.wait(self._wait_s)
         if self._is_listening:
             confirmed.wait(self._wait_s)
@@ -97,7 +99,7 @@ class PostgresqlNotifier:
                 return
             self._unsent.add(topic)
         self._join()
-        self._line.nudge()
+        self._wake()
 
     def notify_local(self, topic: str) -> None:
         """Notify listeners in this process."""
@@ -148,7 +150,7 @@ class PostgresqlNotifier:
             self.closed = True
             left = self._left
         if left is not None:
-            self._line.nudge()
+            self._wake()
             left.wait(5.0)
         self._here.close()
 
@@ -157,37 +159,37 @@ class PostgresqlNotifier:
             if self.closed or self._left is not None:
                 return
             self._left = threading.Event()
-        self._line.join(self)
+        self._join_connection(self)
 
-    # Called by `NotifyConnection`
+    # Called by `NotifyConnection`, from its thread
 
     def channels(self) -> set[str]:
-        """See `Subscriber`."""
+        """Return the channels to listen on."""
         with self._lock:
             self._routed = {topic: channel for topic, channel in self._routed.items() if self._here.has(topic)}
             self._confirmed = {channel: self._confirmed[channel] for channel in self._routed.values()}
             return {self.channel, *self._confirmed}
 
     def confirm(self, active: set[str]) -> None:
-        """See `Subscriber`."""
+        """Record that LISTEN is active on these channels."""
         with self._lock:
             for channel, confirmed in self._confirmed.items():
                 if channel in active and not confirmed.is_set():
                     confirmed.set()
 
     def send_pending(self, connection: PostgresqlConnection) -> None:
-        """See `Subscriber`."""
+        """Send the notifications that wait."""
         with self._lock:
             topics, self._unsent = self._unsent, set()
         if topics:
             connection.run(*self.sending(topics))
 
     def is_follower(self) -> bool:
-        """See `Subscriber`."""
+        """Return True if its polls may become rare while nothing happens."""
         return channels.is_follower(self._here.topics())
 
     def on_notification(self, payload: str) -> None:
-        """See `Subscriber`."""
+        """Handle a received notification."""
         sender, _, topic = payload.partition(":")
         if sender == self._sender:
             return
@@ -198,7 +200,7 @@ class PostgresqlNotifier:
             self.notify_local(topic)
 
     def connected(self, *, polls: bool) -> None:
-        """See `Subscriber`."""
+        """Record that LISTEN is active or, if `polls`, that `poll` will be called repeatedly."""
         self._polls = polls
         if not polls:
             missed, self._may_have_missed = sorted(self._here.topics()) if self._may_have_missed else [], True
@@ -208,7 +210,7 @@ class PostgresqlNotifier:
         self._listens.set()
 
     def poll(self, connection: PostgresqlConnection) -> bool | None:
-        """See `Subscriber`."""
+        """Poll once. Return whether it found work, or None if there are no listeners."""
         topics = self._here.topics()
         found = channels.watch(connection, self._statements, topics)
         before, self._seen = self._seen, {topic: value for topic, value in found.items() if topic in topics}
@@ -218,12 +220,12 @@ class PostgresqlNotifier:
         return any(map(channels.is_of_work, changed)) if topics else None
 
     def silent(self) -> None:
-        """See `Subscriber`."""
+        """Record that notifications are no longer received."""
         self._is_listening = self._polls = False
         self._listens.set()  # subscribers fall back to polling
 
     def left(self) -> None:
-        """See `Subscriber`."""
+        """Record the subscriber's removal. Its pending notifications were sent if the server was reachable."""
         self._is_listening = self._polls = False
         if self._left is not None:
             self._left.set()

@@ -10,7 +10,7 @@ import threading
 import time
 from contextlib import closing, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
 import psycopg
@@ -30,57 +30,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from .address import PostgresqlAddress
+    from .notifier import PostgresqlNotifier
 
 _LOG: Final = logging.getLogger(__name__)
 _PING_S: Final = 10.0  # a connection that is idle for this long is pinged
-
-
-class Subscriber(Protocol):
-    """A notifier served by a `NotifyConnection`, which calls it from its thread.
-
-    Attributes:
-        channel: The installation's shared channel, with which the names of its others begin.
-        closed: The subscriber is to be removed.
-    """
-
-    channel: str
-    closed: bool
-
-    def channels(self) -> set[str]:
-        """Return the channels to listen on."""
-        ...
-
-    def confirm(self, active: set[str]) -> None:
-        """Record that LISTEN is active on these channels."""
-        ...
-
-    def send_pending(self, connection: PostgresqlConnection) -> None:
-        """Send the notifications that wait."""
-        ...
-
-    def is_follower(self) -> bool:
-        """Return True if its polls may become rare while nothing happens."""
-        ...
-
-    def on_notification(self, payload: str) -> None:
-        """Handle a received notification."""
-        ...
-
-    def connected(self, *, polls: bool) -> None:
-        """Record that LISTEN is active or, if `polls`, that `poll` will be called repeatedly."""
-        ...
-
-    def poll(self, connection: PostgresqlConnection) -> bool | None:
-        """Poll once. Return whether it found work, or None if there are no listeners."""
-        ...
-
-    def silent(self) -> None:
-        """Record that notifications are no longer received."""
-        ...
-
-    def left(self) -> None:
-        """Record the subscriber's removal. Its pending notifications were sent if the server was reachable."""
-        ...
 
 
 class NotifyConnection:
@@ -94,7 +47,7 @@ class NotifyConnection:
 
     def _begin(self) -> None:
         self._lock = threading.Lock()
-        self._subscribers: tuple[Subscriber, ...] = ()
+        self._subscribers: tuple[PostgresqlNotifier, ...] = ()
         self._waker: Waker | None = None
 
     def after_fork(self) -> None:
@@ -103,7 +56,7 @@ class NotifyConnection:
             self._waker.after_fork()
         self._begin()
 
-    def join(self, subscriber: Subscriber) -> None:
+    def join(self, subscriber: PostgresqlNotifier) -> None:
         """Serve a subscriber until it is closed. Idempotent."""
         with self._lock:
             if subscriber in self._subscribers:
@@ -149,10 +102,10 @@ class NotifyConnection:
             self._waker = None
             return True
 
-    def _closed(self) -> list[Subscriber]:
+    def _closed(self) -> list[PostgresqlNotifier]:
         return [one for one in self._subscribers if one.closed]
 
-    def _let_go(self, closed: list[Subscriber]) -> bool:
+    def _let_go(self, closed: list[PostgresqlNotifier]) -> bool:
         """Remove closed subscribers. Return True if others remain."""
         if closed:
             with self._lock:
@@ -172,7 +125,7 @@ class NotifyConnection:
     def _listen(self, connection: PostgresqlConnection, waker: Waker) -> None:
         raw = connection.raw
         raw.add_notify_handler(lambda notify: self._on_notification(notify.channel, notify.payload))
-        notified: list[Subscriber] = []
+        notified: list[PostgresqlNotifier] = []
         ready, active = {waker.fileno()}, set[str]()
         while True:
             closed, subscribers = self._closed(), self._subscribers

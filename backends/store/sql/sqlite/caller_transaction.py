@@ -7,14 +7,14 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, cast
 
 from callboard.backends.store.sql.caller_transaction import LoopConnection, driver_connection
-from callboard.backends.store.sql.dialect import Rows
+from callboard.backends.store.sql.dialect import ImmediateConnection, Rows
 from callboard.core.errors import InvalidArgument
 
 from .database import retry_busy
 from .errors import lacks_tables, translate
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Sequence
+    from collections.abc import Generator, Sequence
 
 
 class LoopSqlite:
@@ -54,7 +54,7 @@ class LoopSqlite:
         return found
 
 
-class CallerConnection:
+class CallerConnection(ImmediateConnection):
     """A `Connection` on the caller's connection, independent of its row factory."""
 
     def __init__(self, raw: sqlite3.Connection | LoopSqlite) -> None:
@@ -65,18 +65,8 @@ class CallerConnection:
     def run(self, statement: str, values: Sequence[Any] = (), /) -> sqlite3.Cursor | Rows:
         return self._cursor.execute(statement, values)
 
-    def do(self, statement: str, values: Sequence[Any] = (), /) -> None:
-        self._cursor.execute(statement, values)
-
-    def ask(self, statement: str, values: Sequence[object], sink: Callable[[list[Any]], None], /) -> None:
-        sink(self.run(statement, values).fetchall())
-
     def many(self, statement: str, rows: Sequence[tuple[Any, ...]], /) -> int:
         return self._cursor.executemany(statement, rows).rowcount
-
-    def later(self, statement: str, values: Sequence[object], sink: Callable[[list[Any]], None], /) -> None:
-        """Raise NotImplementedError: only dialects with concurrent transactions use this."""
-        raise NotImplementedError
 
 
 @contextmanager

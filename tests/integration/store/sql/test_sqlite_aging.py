@@ -53,7 +53,7 @@ def test_a_queue_may_weigh_waiting_against_priority(store, clock):
 
 
 def test_new_setting_reranks_waiting_jobs(store, clock, monkeypatch):
-    monkeypatch.setattr("callboard.backends.store.sql.operator._BATCH_ROWS", 2)
+    monkeypatch.setattr("callboard.backends.store.sql.operator.BATCH_ROWS", 2)
     store.push([job("first")])
     clock.now += 1
     store.push([job(f"high-{number}", priority=5) for number in range(4)])
