@@ -96,7 +96,7 @@ class SocketNotifier:
         """Close inherited sockets in a forked child. Their files belong to the parent, and stay."""
         self._lock = threading.Lock()
         if self._listener is not None:
-            self._listener.let_go()
+            self._listener.close_inherited()
             self._listener = None
         if self._sender is not None:
             self._sender.close()
@@ -144,19 +144,19 @@ class _Listener:
         with self._lock:
             subscription.close()
             if topic in self._sockets and not self._subscriptions.has(topic):
-                self._shut(topic)
+                self._close_socket(topic)
 
     def close(self) -> None:
         with self._lock:
             self._subscriptions.clear()
             for topic in list(self._sockets):
-                self._shut(topic)
+                self._close_socket(topic)
         with suppress(OSError):
             self._stop.send(b"!")
         if self._thread is not threading.current_thread():
             self._thread.join()
 
-    def let_go(self) -> None:
+    def close_inherited(self) -> None:
         """Close the descriptors in a forked child, which lacks the thread."""
         self._lock = threading.Lock()
         for listener, _, _ in self._sockets.values():
@@ -197,7 +197,7 @@ class _Listener:
                     continue
                 raise StoreUnavailable(f"can't listen at {path}: {error.strerror}", cause=error) from error
 
-    def _shut(self, topic: str) -> None:
+    def _close_socket(self, topic: str) -> None:
         listener, path, _ = self._sockets.pop(topic)
         self._selector.unregister(listener)
         if self._lists:

@@ -204,7 +204,7 @@ def _purpose(kind: str) -> str:
     return "steps" if kind == STEP else kind
 
 
-def _in(row: ScheduleRow, step: NewJob) -> str:
+def _owner(row: ScheduleRow, step: NewJob) -> str:
     """Return the owner of a job's arguments in a scheduled workflow. Schedule names contain no spaces."""
     return f"{row.name} {step.id}"
 
@@ -252,7 +252,7 @@ class _Encrypted:
     def _schedule(self, row: ScheduleRow) -> ScheduleRow:
         try:
             body = self.sealing.open_body(row.job.body, row.job.name, "schedule", row.name)
-            steps = tuple(replace(one, body=self.sealing.open_body(one.body, one.name, "schedule", _in(row, one)))
+            steps = tuple(replace(one, body=self.sealing.open_body(one.body, one.name, "schedule", _owner(row, one)))
                           for one in row.steps)
             return row._replace(job=replace(row.job, body=body), steps=steps)
         except CodecError as error:
@@ -268,7 +268,8 @@ class _Encrypted:
         """Encrypt a schedule deterministically, so that an unchanged one is not rewritten."""
         seal = self.sealing.seal_body
         return row._replace(job=replace(row.job, body=seal(row.job, "schedule", row.name)),
-                            steps=tuple(replace(one, body=seal(one, "schedule", _in(row, one))) for one in row.steps))
+                            steps=tuple(replace(one, body=seal(one, "schedule", _owner(row, one)))
+                                        for one in row.steps))
 
     # Workflows
 
@@ -307,7 +308,7 @@ class _Encrypted:
     def _entry(self, kind: str, entry: KvEntry) -> KvEntry:
         """Decrypt an entry. If that fails, substitute a marker whose decoding reports that it is encrypted."""
         opened = partial(self.sealing.open, entry.data, _purpose(kind), entry.id)
-        return entry._replace(data=self._as_it_is(opened, WITHHELD))
+        return entry._replace(data=self._decrypted_or(opened, WITHHELD))
 
     # Nodes
 
@@ -321,11 +322,11 @@ class _Encrypted:
         return self._taken(session, self._inner.take(session, queues, holding))
 
     def subscribe_dispatch(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Subscription:
-        def tell(job: TakenJob) -> None:
+        def deliver(job: TakenJob) -> None:
             for opened in self._taken(session, [job]):
                 callback(opened)
 
-        return self._inner.subscribe_dispatch(session, pool, tell)
+        return self._inner.subscribe_dispatch(session, pool, deliver)
 
     def _taken(self, session: SessionId, jobs: Sequence[TakenJob]) -> TakenJobs:
         """Decrypt fetched jobs. Tampered ones fail permanently with the reason, and an operator may retry them.
@@ -374,7 +375,7 @@ class _Encrypted:
         except CodecError as error:
             return encode_error(ErrorRecord("Unsealed", str(error)))
 
-    def _as_it_is(self, read: Callable[[], bytes], data: bytes) -> bytes:
+    def _decrypted_or(self, read: Callable[[], bytes], data: bytes) -> bytes:
         """Return `read()`, or `data` if decryption fails: decoding reports that, and the other fields stay visible."""
         try:
             return read()
@@ -388,9 +389,9 @@ class _Encrypted:
         history = tuple(run._replace(error=self._readable(run.error, "error", job_id)) for run in record.history)
         open_body = partial(self.sealing.open_body, record.body, record.stored_name, "arguments", job_id)
         return record._replace(
-            body=self._as_it_is(open_body, record.body), history=history,
+            body=self._decrypted_or(open_body, record.body), history=history,
             error=self._readable(record.error, "error", job_id),
-            result=None if result is None else self._as_it_is(
+            result=None if result is None else self._decrypted_or(
                 partial(self.sealing.open, result, "result", job_id), result))
 
     def job(self, job_id: str) -> JobRecord | None:

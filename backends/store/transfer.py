@@ -1,11 +1,11 @@
-"""The time that a large request gets, on top of the usual timeouts, to cross a slow line."""
+"""The time that a large request gets, on top of the usual timeouts, to cross a slow link."""
 
 from __future__ import annotations
 
 from typing import Final
 
 BYTES_MIN_PER_S: Final = 100_000
-"""The slowest line that is waited for: 1 Mbit/s, less the protocols' overhead."""
+"""The slowest link that is waited for: 1 Mbit/s, less the protocols' overhead."""
 BUFFERED_MAX_BYTES: Final = 8 << 20
 """The most that socket buffers and proxies are taken to hold. The sender can't see the progress of that part."""
 

@@ -37,21 +37,21 @@ class ExecutorEvents(Protocol):
 
 
 class Executor(Protocol):
-    """One pool's worker processes ("children") and slots. The node's own process runs no user code.
+    """One pool's worker processes and slots. The node's own process runs no user code.
 
-    Each job given to `submit` is reported through `on_ends` exactly once, whatever happens to its child, unless
+    Each job given to `submit` is reported through `on_ends` exactly once, whatever happens to its process, unless
     `abandon` dropped it.
     """
 
     def start(self, events: ExecutorEvents) -> None:
-        """Fork the first children. Returns at once."""
+        """Fork the first processes. Returns at once."""
         ...
 
     def submit(self, ranges: Sequence[AssignedRange]) -> None:
         """Run jobs as slots become free. A job with losses runs with nothing queued behind it. Never blocks.
 
         A `careful` job gets a free slot with nothing queued behind it, is reported through `on_reserved`, and starts
-        only on `admit`. Other jobs continue meanwhile. If its child exits before that, it is reported again.
+        only on `admit`. Other jobs continue meanwhile. If its process exits before that, it is reported again.
         """
         ...
 
@@ -68,11 +68,11 @@ class Executor(Protocol):
         ...
 
     def recall(self) -> None:
-        """Release as NOT_STARTED the jobs that wait for a slot outside the children, but not those awaiting a key."""
+        """Release as NOT_STARTED the jobs that wait for a slot outside the processes, but not those awaiting a key."""
         ...
 
     def withdraw(self, tokens: frozenset[Token]) -> None:
-        """End those of these jobs as NOT_STARTED that have not started, also within children; the others go on."""
+        """End those of these jobs as NOT_STARTED that have not started, also within processes; the others go on."""
         ...
 
     def resize(self, slots: int) -> None:
@@ -84,11 +84,11 @@ class Executor(Protocol):
         ...
 
     def set_lease(self, deadline_boot_s: float) -> None:
-        """Set the CLOCK_BOOTTIME deadline after which no job starts. Children check it before each job."""
+        """Set the CLOCK_BOOTTIME deadline after which no job starts. Processes check it before each job."""
         ...
 
     def cancel(self, token: Token) -> None:
-        """End a job as CANCELLED: at once if it is in the backlog, by killing its child if it is running."""
+        """End a job as CANCELLED: at once if it is in the backlog, by killing its process if it is running."""
         ...
 
     def running(self) -> tuple[RunningJob, ...]:
@@ -96,7 +96,7 @@ class Executor(Protocol):
         ...
 
     def abandon(self) -> int:
-        """Kill all children after the session has ended, wait for them to exit, drop their jobs and fork new ones.
+        """Kill all processes after the session has ended, wait for them to exit, drop their jobs and fork new ones.
 
         Return the number of jobs dropped. No outcome is reported for them.
         """
@@ -112,14 +112,14 @@ class Executor(Protocol):
     def stop(self, deadline_boot_s: float) -> None:
         """Call `hold`, let running jobs finish until the deadline, then kill the rest and report them INTERRUPTED.
 
-        Return when all children have exited and every outcome is reported. Another thread may call this meanwhile with
+        Return when all processes have exited and every outcome is reported. Another thread may call this meanwhile with
         an earlier deadline; the earliest applies.
         """
         ...
 
 
 class ExecutorHost(Protocol):
-    """A node's fork server ("template"), which imports the app once and forks every pool's children."""
+    """A node's fork server, which imports the app once and forks every pool's worker processes."""
 
     def start(self, on_progress: Callable[[float, str], None] | None = None) -> tuple[JobSpec, ...]:
         """Start the fork server and wait until it has imported the app.
@@ -136,5 +136,5 @@ class ExecutorHost(Protocol):
         ...
 
     def stop(self) -> None:
-        """Stop the fork server and all remaining children. Idempotent."""
+        """Stop the fork server and all remaining processes. Idempotent."""
         ...

@@ -207,7 +207,7 @@ class NodeStore(Protocol):
     def close_session(self, session: SessionId, why: str = CLOSED) -> Released:
         """End the session of a node that is dead or about to be, and release its rows as `end_session` does.
 
-        The caller must have proof that the node's children are dead. It is either the node itself or one that saw it
+        The caller must have proof that the node's processes are dead. It is either the node itself or one that saw it
         die, and says which in `why`.
         """
         ...

@@ -28,11 +28,6 @@ class NewBatch(NamedTuple):
     job: NewJob
     bodies: Sequence[bytes]
 
-    @property
-    def stored_id(self) -> str:
-        """The id under which the batch is stored."""
-        return self.job.id[:-4] + HEAD
-
     def at(self, position: int) -> NewJob:
         """Return the job at a position."""
         return replace(self.job, id=id_after(self.job.id, position), body=self.bodies[position])
@@ -40,6 +35,11 @@ class NewBatch(NamedTuple):
     def each(self) -> list[NewJob]:
         """Expand the batch into single jobs."""
         return [self.at(position) for position in range(len(self.bodies))]
+
+
+def batch_id(batch: NewBatch) -> str:
+    """Return the id under which a batch is stored."""
+    return batch.job.id[:-4] + HEAD
 
 
 class TokenRange(NamedTuple):

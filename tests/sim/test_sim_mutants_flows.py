@@ -30,8 +30,9 @@ def nobody_polls(patch):
 
 def rule_1_outcomes_skip_the_feed(patch):
     nobody_polls(patch)
-    tell = Table.tell
-    patch(Table, "tell", lambda self, job_id, *more: None if "~" in job_id else tell(self, job_id, *more))
+    add_to_feed = Table.add_to_feed
+    patch(Table, "add_to_feed",
+          lambda self, job_id, *more: None if "~" in job_id else add_to_feed(self, job_id, *more))
 
 
 def rule_2_results_are_not_kept(patch):
@@ -61,7 +62,7 @@ def rule_4_a_run_that_has_ended_adds_steps(patch):
         if self._table.by_id[job_id].token != token:
             return False
         self._write(self._table, jobs, self._now_ms())
-        self._table.tell(job_id, JobState.RUNNING, data)
+        self._table.add_to_feed(job_id, JobState.RUNNING, data)
         return True
 
     patch(MemoryStore, "add_steps", added)

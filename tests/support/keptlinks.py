@@ -23,7 +23,7 @@ from callboard.backends.store.sql.postgresql.database import Database
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from callboard.backends.store.sql.mariadb.connection import Raw
+    from callboard.backends.store.sql.mariadb.connection import Driver
     from callboard.backends.store.sql.postgresql.connection import PostgresqlConnection
 
 _MOST: Final = 3
@@ -81,10 +81,10 @@ class _Pool(Pool):
         return (Mysql if self._name.startswith("mysql") else Mariadb).spared
 
     @property
-    def _kept(self) -> list[tuple[int, Raw]]:
+    def _kept(self) -> list[tuple[int, Driver]]:
         return _kept[os.getpid(), self._name, self._wait_s]
 
-    def borrow(self, loan) -> tuple[Raw, bool]:
+    def borrow(self, loan) -> tuple[Driver, bool]:
         _take(self._idle, self._kept, self._spared)
         return super().borrow(loan)
 

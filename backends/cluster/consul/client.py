@@ -181,7 +181,7 @@ class ConsulClient:
             if endpoint is None and self._at == at:
                 self._at = (at + 1) % len(self._clients)
 
-    def trouble(self, answer: Answer) -> ClusterUnavailable:
+    def unexpected(self, answer: Answer) -> ClusterUnavailable:
         """Return the error for an unexpected response, and switch to the next agent."""
         self._leave(answer.endpoint, None)
         return self.unavailable(f"answers with HTTP status {answer.status}: {answer.error_text()}")
@@ -232,7 +232,7 @@ def rows(answer: Answer, client: ConsulClient, most: int) -> Sequence[dict[str, 
     if answer.status == NOT_FOUND:
         return ()
     if answer.status != OK or not isinstance(answer.data, list):
-        raise client.trouble(answer)
+        raise client.unexpected(answer)
     return [row for row in answer.data[:most] if isinstance(row, dict)]
 
 

@@ -170,7 +170,7 @@ class Keys:
             if answer.status == OK:
                 return _results(answer)[checked:]
             if answer.status != CONFLICT:
-                raise self.client.trouble(answer)
+                raise self.client.unexpected(answer)
             if _DENIED in answer.error_text():
                 raise self.client.unavailable(f"the token may not write below {self.root}: {answer.error_text()}")
             if not checked or _first_failed(answer) != 0:

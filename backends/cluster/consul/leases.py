@@ -90,7 +90,7 @@ class Leases:
                 case _ if answer.status == SERVER_ERROR and check in answer.error_text() and time.monotonic() < end_s:
                     self._closed.wait(AGAIN_S)  # there is no event to wait for
                 case _:
-                    raise self._client.trouble(answer)
+                    raise self._client.unexpected(answer)
 
     def keep(self, lease: Lease, ttl_s: float, *, changed: bool) -> bool:
         """Renew a lease. Return False if its agent no longer knows it.
@@ -117,7 +117,7 @@ class Leases:
         answer = self._renewals.put(f"session/destroy/{session}")
         self._deregister(handle, endpoint)
         if answer.status != OK:
-            raise self._client.trouble(answer)
+            raise self._client.unexpected(answer)
 
     def drop(self, session: str, handle: str, endpoint: int | None = None) -> None:
         """Try to end a lease. On failure it expires with its ttl."""
@@ -150,7 +150,7 @@ def register(client: ConsulClient, service: str, name: str, ttl_s: float, *, met
     body = {"ID": service, "Name": name, "Meta": meta or {}, "Check": check}
     answer = client.put("agent/service/register", body, endpoint=endpoint)
     if answer.status != OK:
-        raise client.trouble(answer)
+        raise client.unexpected(answer)
     return answer.endpoint
 
 
@@ -165,14 +165,14 @@ def pass_check(client: ConsulClient, service: str, endpoint: int) -> bool:
         return True
     if answer.status == NOT_FOUND or any(words in answer.error_text() for words in _UNKNOWN_CHECK):
         return False
-    raise client.trouble(answer)
+    raise client.unexpected(answer)
 
 
 def deregister(client: ConsulClient, service: str, endpoint: int | None) -> None:
     """Take a service off an agent; harmless when it has none of that id."""
     answer = client.put(f"agent/service/deregister/{service}", endpoint=endpoint)
     if answer.status not in {OK, NOT_FOUND}:
-        raise client.trouble(answer)
+        raise client.unexpected(answer)
 
 
 # A candidate's standby lease, renewed while another node leads, so that taking over needs only one key write.

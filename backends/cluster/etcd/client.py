@@ -194,7 +194,7 @@ class EtcdClient:
             try:
                 return ask(server, timeout=left_s, metadata=self._metadata(server, left_s))
             except grpc.RpcError as error:
-                problem = self._judge(server, error)
+                problem = self._retryable_error(server, error)
             except ValueError as error:  # what grpc says of a closed channel
                 raise self._unavailable("was closed here; open the cluster again", error) from error
         raise self._unavailable(f"does not answer: {problem}")
@@ -211,11 +211,11 @@ class EtcdClient:
         if self._closed:
             raise self._unavailable("was closed here; open the cluster again")
         turns = [(self._turn + n) % len(self._servers) for n in range(len(self._servers))]
-        well = [turn for turn in turns if not self._servers[turn].endpoint.is_failed()]
-        self._turn = (well or turns[1:] or turns)[0]
+        healthy = [turn for turn in turns if not self._servers[turn].endpoint.is_failed()]
+        self._turn = (healthy or turns[1:] or turns)[0]
         return self._servers[self._turn]
 
-    def _judge(self, server: Server, error: Any) -> str:
+    def _retryable_error(self, server: Server, error: Any) -> str:
         """Describe an error that a retry may fix, and raise any other."""
         code, text = error.code(), _describe(error)
         if self._closed:

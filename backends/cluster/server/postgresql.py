@@ -35,7 +35,7 @@ class _Link(Link, PostgresqlStore):
     def __init__(self, address: PostgresqlAddress, prefix: str, timeout_s: float) -> None:
         super().__init__(address, SqlStoreOptions(busy_s=timeout_s, table_prefix=prefix))
         self.pool.resize(1)
-        self._database.get_ready = lambda _connection: None  # key-value entries use no sequence
+        self._database.set_up = lambda _connection: None  # key-value entries use no sequence
         self._database.silent_s = timeout_s
 
 

@@ -16,7 +16,7 @@ from callboard.core.storage.ids import check_workflow_ids, flow_of
 from callboard.core.storage.store_clock import drop_anchor, now_s
 from callboard.core.storage.wait_lists import STEP
 
-from .direct_dispatch import dispatch_job, taker_of
+from .direct_dispatch import dispatch_job, dispatch_target
 from .table import Table
 
 if TYPE_CHECKING:
@@ -85,10 +85,10 @@ class MemoryBase:
         direct = dispatches and table.waiting and len(new) == len(jobs) and may_dispatch(jobs)
         listened = self._notifier.topics() if direct else ()
         for job in new.values():
-            taker = taker_of(table, job.queue, now_ms, listened) if listened and job.id == jobs[-1].id else None
+            target = dispatch_target(table, job.queue, now_ms, listened) if listened and job.id == jobs[-1].id else None
             row = table.insert(job, now_ms)
-            if taker is not None:
-                self._notifier.notify(dispatch_job(table, row, taker, now_ms))
+            if target is not None:
+                self._notifier.notify(dispatch_job(table, row, target, now_ms))
         return PushReceipt(tuple(ids), len(new), self._wake_leader(table))
 
     def _wake_leader(self, table: Table, *, room: bool = False) -> bool:

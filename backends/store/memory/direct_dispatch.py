@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from .table import Table
 
 
-class Taker(NamedTuple):
+class DispatchTarget(NamedTuple):
     """The pool that receives a pushed job, and the epoch of the rule that chose it."""
 
     session: SessionRow
@@ -29,7 +29,7 @@ def set_dispatch_rules(table: Table, epoch: Epoch, rules: Sequence[DirectDispatc
     table.dispatch_rules = epoch, {rule.queue: rule for rule in rules if not alone}
 
 
-def taker_of(table: Table, queue: str, now_ms: int, listened: Collection[str]) -> Taker | None:
+def dispatch_target(table: Table, queue: str, now_ms: int, listened: Collection[str]) -> DispatchTarget | None:
     """Return the pool for a single pushed job, if its queue has a dispatch rule that still applies.
 
     Args:
@@ -48,7 +48,7 @@ def taker_of(table: Table, queue: str, now_ms: int, listened: Collection[str]) -
     held = session.pools[rule.pool].capacity - room if rule.pool in session.pools else 0
     if min(room, rule.most - held) < 1 or dispatch_topic(rule.session, rule.pool) not in listened:
         return None
-    return Taker(session, rule.pool, epoch)
+    return DispatchTarget(session, rule.pool, epoch)
 
 
 def _in_force(table: Table, epoch: Epoch) -> bool:
@@ -59,12 +59,12 @@ def _overtakes(table: Table, queue: str) -> bool:
     return table.queue(queue).has_waiting()
 
 
-def dispatch_job(table: Table, row: JobRow, taker: Taker, now_ms: int) -> str:
+def dispatch_job(table: Table, row: JobRow, target: DispatchTarget, now_ms: int) -> str:
     """Assign the new job to the pool as running, and return the topic to notify."""
-    token = table.next_token(taker.epoch)
+    token = table.next_token(target.epoch)
     table.queue(row.job.queue).ready.pop()  # the only entry; if left, it would match when the job is ready again
-    table.give(row, taker.session, token, now_ms)
+    table.give(row, target.session, token, now_ms)
     table.take(row, now_ms)
     table.made_ready.discard(row.job.queue)
-    taker.session.given.setdefault(taker.pool, []).append(row.taken(token))
-    return dispatch_topic(taker.session.session, taker.pool)
+    target.session.given.setdefault(target.pool, []).append(row.taken(token))
+    return dispatch_topic(target.session.session, target.pool)

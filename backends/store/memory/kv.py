@@ -76,7 +76,7 @@ class KvOperations(MemoryBase):
             for n in change.acks:
                 table.feed.pop(n, None)
             for item in change.feed_items:
-                table.tell(*item)
+                table.add_to_feed(*item)
             for topic in change.notify:
                 self._notifier.notify(topic)
         ready = self._move(table, held, facts)
@@ -128,15 +128,15 @@ def _facts(table: Table, changes: Sequence[Change], now_ms: int) -> Facts:
 
 def _write(table: Table, writes: Writes) -> int:
     """Apply the writes, and return the new entries' version."""
-    book, version = table.entries, table.entries.next_version()
+    entries, version = table.entries, table.entries.next_version()
     for sweep in writes.sweeps:
-        book.sweep(sweep)
+        entries.sweep(sweep)
     for drop in writes.drops:
-        book.drop(*drop)
+        entries.drop(*drop)
     for put in writes.puts:
         if put.data is not None:
             data = table.feed[put.data.n].data or b"" if isinstance(put.data, AckChanges) else put.data
-            book.put(put.kind, KvEntry(put.id, version, put.list_name, put.position, data))
-        elif (entry := book.of_kind(put.kind).get(put.id)) is not None:
-            book.put(put.kind, KvEntry(put.id, version, put.list_name, put.position, entry.data))
+            entries.put(put.kind, KvEntry(put.id, version, put.list_name, put.position, data))
+        elif (entry := entries.of_kind(put.kind).get(put.id)) is not None:
+            entries.put(put.kind, KvEntry(put.id, version, put.list_name, put.position, entry.data))
     return version

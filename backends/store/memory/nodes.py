@@ -118,14 +118,14 @@ class NodeOperations(MemoryBase):
 
     def subscribe_dispatch(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Subscription:
         """Call back with each job that is dispatched directly to this pool."""
-        def tell() -> None:
+        def deliver() -> None:
             with self._lock:
                 row = self._table.sessions.get(session)
                 given = row.given.pop(pool, ()) if row is not None else ()
             for job in given:
                 callback(job)
 
-        return self._notifier.listen(dispatch_topic(session, pool), tell)
+        return self._notifier.listen(dispatch_topic(session, pool), deliver)
 
     def finish(self, session: SessionId, outcomes: Sequence[Outcome | Completed]) -> FinishReceipt:
         """Apply outcomes whose token matches, each at most once; the others are stale."""

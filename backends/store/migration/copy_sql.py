@@ -122,7 +122,7 @@ class CopiedSql:
         with link.turn():
             if self._is_used():  # first, so that a store in use is never blocked
                 return False
-            link.outwait()
+            link.await_readers()
             if self._is_used():
                 return False
             link.ask("UPDATE callboard_store SET schema_version = ?, store_id = ?", HALF_COPIED, self._new_id)
@@ -205,12 +205,12 @@ class CopiedSql:
         link = self._link
         if link.ask("SELECT 1 FROM callboard_store WHERE schema_version = ?", HALF_COPIED):
             return False
-        return any(link.ask(f"SELECT 1 FROM callboard_{rows} LIMIT 1{link.surely}") for rows in (
+        return any(link.ask(f"SELECT 1 FROM callboard_{rows} LIMIT 1{link.locking_suffix}") for rows in (
             "waits", "hands", f"ends WHERE state < {JobState.FORGOTTEN:d}",
             *(f"notes WHERE kind = '{kind}'" for kind in NEVER_REPLACED)))
 
     def _reserve_heads(self) -> None:
-        """Write the empty batches of `sql/duplicate_ids.py`, for single jobs with sequential ids."""
+        """Write the empty batches of `producer.claim_heads`, for single jobs with sequential ids."""
         link = self._link
         ids = (batch_id for (batch_id,) in scan(link, table("packs", "id", "")))
         for head, _ in groupby(found[0] for found in map(split_id, ids) if found):

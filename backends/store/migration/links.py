@@ -41,7 +41,7 @@ class Link(Protocol):
         prefix: The actual table prefix.
         schema: The tables' own schema, on PostgreSQL.
         text: The placeholder for a bytes value that is compared with a text column.
-        surely: A suffix that makes a SELECT wait for uncommitted rows, in case `outwait` could not.
+        locking_suffix: A suffix that makes a SELECT wait for uncommitted rows, in case `await_readers` could not.
     """
 
     name: str
@@ -49,7 +49,7 @@ class Link(Protocol):
     prefix: str
     schema: str
     text: str
-    surely: str
+    locking_suffix: str
 
     def turn(self, *, writes: bool = True) -> AbstractContextManager[None]:
         """Open a transaction. Writing ones are serialised. Driver errors are translated to store errors."""
@@ -67,7 +67,7 @@ class Link(Protocol):
         """Run DDL statements. MariaDB commits, and continues in a new transaction with the migration lock held."""
         ...
 
-    def outwait(self) -> None:
+    def await_readers(self) -> None:
         """Wait for the end of all transactions that have read the store's row. On MariaDB that commits, too."""
         ...
 
@@ -92,7 +92,7 @@ class SqliteLink:
     """A `Link` to a file that exists."""
 
     dialect = "sqlite"
-    schema = surely = ""
+    schema = locking_suffix = ""
     text = "CAST(? AS TEXT)"
 
     def __init__(self, path: str, prefix: str) -> None:
@@ -103,7 +103,7 @@ class SqliteLink:
                                                isolation_level=None)
         except sqlite3.Error as error:
             raise translate(error, path) from error
-        self._connection.text_factory = _as_it_is
+        self._connection.text_factory = _reversible_text
 
     @contextmanager
     def turn(self, *, writes: bool = True) -> Generator[None]:
@@ -128,7 +128,7 @@ class SqliteLink:
         for statement in statements:
             self.ask(statement)
 
-    def outwait(self) -> None:
+    def await_readers(self) -> None:
         """Do nothing: a write transaction has already waited for all other writers."""
 
     def columns(self, table: str) -> set[str]:
@@ -148,6 +148,6 @@ class SqliteLink:
         self._connection.close()
 
 
-def _as_it_is(data: bytes) -> str:
+def _reversible_text(data: bytes) -> str:
     """Decode text reversibly even if it is invalid UTF-8, since it may become a batch's cursor."""
     return data.decode("utf-8", "surrogateescape")

@@ -27,7 +27,7 @@ class MariadbLink:
 
     dialect = "mariadb"
     schema = ""
-    surely = " LOCK IN SHARE MODE"
+    locking_suffix = " LOCK IN SHARE MODE"
     text = "CONVERT(? USING utf8mb4) COLLATE utf8mb4_nopad_bin"
 
     def __init__(self, url: str, prefix: str) -> None:
@@ -67,8 +67,8 @@ class MariadbLink:
         for statement in (*statements, "START TRANSACTION"):
             self._send(statement.replace(PREFIX, self.prefix))
 
-    def outwait(self) -> None:
-        """Wait for the store table's readers by locking it. Users without that privilege rely on `surely`."""
+    def await_readers(self) -> None:
+        """Wait for the store table's readers by locking it. Users without that privilege rely on `locking_suffix`."""
         try:
             self.alter(["LOCK TABLES callboard_store WRITE", "UNLOCK TABLES"])
         except MySQLError as error:

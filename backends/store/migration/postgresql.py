@@ -10,7 +10,7 @@ import psycopg
 from callboard.backends.store.sql.postgresql.address import PostgresqlAddress
 from callboard.backends.store.sql.postgresql.errors import first_line, translate
 from callboard.backends.store.sql.postgresql.schema import LONG_TIMEOUTS, TAKE_TURN, connect_plainly, versions_at
-from callboard.backends.store.sql.postgresql.text import ours
+from callboard.backends.store.sql.postgresql.text import trusted_sql
 from callboard.backends.store.sql.statements import PREFIX
 
 from .links import WAIT_S, denied
@@ -26,7 +26,7 @@ class PostgresqlLink:
     """A `links.Link`. It keeps no state between transactions, so it works through a connection pooler."""
 
     dialect = "postgresql"
-    surely = ""
+    locking_suffix = ""
     text = "convert_from(?, 'UTF8')"
 
     def __init__(self, url: str, prefix: str) -> None:
@@ -45,7 +45,7 @@ class PostgresqlLink:
             with self._connection.transaction():
                 self._connection.execute(TAKE_TURN if writes else LONG_TIMEOUTS)
                 if self.schema:
-                    self._connection.execute(ours(f"SET LOCAL search_path TO {self.schema}"))
+                    self._connection.execute(trusted_sql(f"SET LOCAL search_path TO {self.schema}"))
                 yield
         except psycopg.errors.InsufficientPrivilege as error:
             raise denied(self.name, first_line(error), error) from error
@@ -67,7 +67,7 @@ class PostgresqlLink:
         for statement in statements:
             self.ask(statement)
 
-    def outwait(self) -> None:
+    def await_readers(self) -> None:
         """Lock the store table. Every transaction reads it first, so each has then ended or waits holding nothing."""
         self.ask("LOCK TABLE callboard_store IN ACCESS EXCLUSIVE MODE")
 
@@ -91,4 +91,4 @@ class PostgresqlLink:
         self._connection.close()
 
     def _ours(self, statement: str) -> LiteralString:
-        return ours(statement.replace(PREFIX, self.prefix).replace("?", "%s"))
+        return trusted_sql(statement.replace(PREFIX, self.prefix).replace("?", "%s"))

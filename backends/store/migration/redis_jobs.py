@@ -343,8 +343,8 @@ def _key_spec(data: bytes | None) -> OldKeySpec | None:
     """Parse a limits row. Return None if it is missing or malformed, which marks the job as damaged."""
     with suppress(*_NOT_OURS):
         match data and of_lua(data):
-            case [_, bytes(wait_list), int(position), bytes(about)]:
-                return OldKeySpec(text(wait_list), position, about)
+            case [_, bytes(wait_list), int(position), bytes(key_spec)]:
+                return OldKeySpec(text(wait_list), position, key_spec)
             case _:
                 pass
     return None

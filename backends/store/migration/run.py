@@ -100,12 +100,12 @@ class OldStore(Watched, Protocol):
         ...
 
 
-def carry_over(stores: Sequence[OldStore], tell: Callable[[str], None], bar: Bar | None = None) -> list[Report | None]:
+def carry_over(stores: Sequence[OldStore], log: Callable[[str], None], bar: Bar | None = None) -> list[Report | None]:
     """Migrate the stores of one installation to the current format.
 
     Args:
         stores: The stores. None is changed while a node uses any of them.
-        tell: A function that receives progress messages.
+        log: A function that receives progress messages.
         bar: A progress bar that replaces the messages while jobs are copied.
 
     Returns:
@@ -114,11 +114,11 @@ def carry_over(stores: Sequence[OldStore], tell: Callable[[str], None], bar: Bar
     Raises:
         Conflict: A node is still running.
     """
-    refuse_live_nodes([store for store in stores if store.stage() is Stage.OLD], tell)
-    return [_carry(store, tell, bar) for store in stores]
+    refuse_live_nodes([store for store in stores if store.stage() is Stage.OLD], log)
+    return [_carry(store, log, bar) for store in stores]
 
 
-def refuse_live_nodes(stores: Sequence[Watched], tell: Callable[[str], None], command: str = "migrate") -> None:
+def refuse_live_nodes(stores: Sequence[Watched], log: Callable[[str], None], command: str = "migrate") -> None:
     """Watch the heartbeats for two intervals, and raise Conflict if one changes. Those of killed nodes do not.
 
     No clocks are compared, because the first release did not store the time of a heartbeat.
@@ -128,7 +128,7 @@ def refuse_live_nodes(stores: Sequence[Watched], tell: Callable[[str], None], co
     if not ttl_s > 0:
         return
     watch_s = min(ttl_s, max(ttl_s / 2, WATCH_MIN_S), WATCH_MAX_S)
-    tell(f"not every node has signed off: watching for {watch_s:.1f} s whether one is at work")
+    log(f"not every node has signed off: watching for {watch_s:.1f} s whether one is at work")
     deadline_s, over = time.monotonic() + watch_s, False
     while not over:
         time.sleep(_POLL_S)  # heartbeats send no notification
@@ -141,12 +141,12 @@ def refuse_live_nodes(stores: Sequence[Watched], tell: Callable[[str], None], co
                                f"nodes, then run `callboard {command}` again. Nothing was changed")
 
 
-def _carry(store: OldStore, tell: Callable[[str], None], bar: Bar | None) -> Report | None:
+def _carry(store: OldStore, log: Callable[[str], None], bar: Bar | None) -> Report | None:
     stage = store.stage()
     if stage in {Stage.EMPTY, Stage.CURRENT}:
         return None
     if stage is not Stage.CARRIED:
-        tell(f"{store.name}: {'carrying it over' if stage is Stage.OLD else 'going on where a migration has stopped'}")
+        log(f"{store.name}: {'carrying it over' if stage is Stage.OLD else 'going on where a migration has stopped'}")
         store.begin()
         if bar is not None and (jobs := store.jobs_in_all()):
             _copy_jobs(store, jobs, bar)
@@ -154,7 +154,7 @@ def _carry(store: OldStore, tell: Callable[[str], None], bar: Bar | None) -> Rep
         while (ledger := store.copy_batch()) is not None:
             if time.monotonic() - reported_s >= _REPORT_S:
                 reported_s = time.monotonic()
-                tell(f"{store.name}: so far {counted(ledger.carried)}")
+                log(f"{store.name}: so far {counted(ledger.carried)}")
         store.finish()
     return store.remove_old()
 

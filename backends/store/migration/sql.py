@@ -35,7 +35,7 @@ _THEN: Final = ("-- This is not the whole migration. With all nodes stopped and 
                 "-- `callboard migrate`, which carries the data over: for that, rights to rows are enough.\n")
 _CARRIED: Final = "-- What these tables had is carried over.\n"
 _FEED_SINCE: Final = 8
-_ABOUT: Final = re.compile(r"(?:CREATE TABLE(?: IF NOT EXISTS)?|INTO|ON|SEQUENCE) callboard_([a-z]+)")
+_TABLE_NAME: Final = re.compile(r"(?:CREATE TABLE(?: IF NOT EXISTS)?|INTO|ON|SEQUENCE) callboard_([a-z]+)")
 _COLUMN: Final = re.compile(r"[(,]\s*`?([a-z_]+)`?\s+[A-Za-z]")
 _TABLES: Final = ("packs", "waits", "hands", "ends", "lives", "notes")
 """The current tables that no earlier release had."""
@@ -76,7 +76,7 @@ class OldSql:
         link = self._link
         with link.turn():
             if self._stage() is Stage.OLD:
-                link.outwait()  # first, or a transaction holding a table could deadlock with the DDL below
+                link.await_readers()  # first, or a transaction holding a table could deadlock with the DDL below
                 source = link.versions().has
                 refuse_foreign_tables(link, source)
                 link.alter(additions(link, source))
@@ -87,7 +87,7 @@ class OldSql:
                 link.ask("UPDATE callboard_store SET schema_version = ?", UNDER_WAY)
         with link.turn():
             if self._stage() is Stage.UNDER_WAY:
-                link.outwait()
+                link.await_readers()
 
     def jobs_in_all(self) -> int:
         """Count the jobs, except those of which only the id remains."""
@@ -197,7 +197,7 @@ def additions(link: Link, source: int) -> list[str]:
     """Return the DDL statements still needed. The tables are inspected, since an administrator may have run some."""
     lacking = {table for table in _new_tables(source) if not link.columns(table)}
     tables = [statement for statement in schema_statements(link.dialect)
-              if (about := _ABOUT.search(statement)) and about[1] in lacking]
+              if (named := _TABLE_NAME.search(statement)) and named[1] in lacking]
     columns = [f"ALTER TABLE callboard_{table} ADD COLUMN {column} {kind}"
                for table, column, kind in _COLUMNS[link.dialect] if column not in link.columns(table)]
     return [*tables, *columns, *(_sequences(link, made=not lacking) if link.dialect == "postgresql" else ())]
@@ -210,14 +210,14 @@ def refuse_foreign_tables(link: Link, source: int) -> None:
         StoreError: Such a table exists.
     """
     for statement in schema_statements(link.dialect):
-        about = _ABOUT.match(statement) if statement.startswith("CREATE TABLE") else None
-        if about is None or about[1] not in _new_tables(source):
+        named = _TABLE_NAME.match(statement) if statement.startswith("CREATE TABLE") else None
+        if named is None or named[1] not in _new_tables(source):
             continue
-        found, table = link.columns(about[1]), link.prefix + about[1]
+        found, table = link.columns(named[1]), link.prefix + named[1]
         if found and found != set(_COLUMN.findall(statement)):
             raise StoreError(f"job store {link.name}: it needs a table {table}, and another application has one of "
                              "that name; rename that one. Nothing was changed")
-        if found and link.ask(f"SELECT 1 FROM callboard_{about[1]} LIMIT 1"):  # noqa: S608 - constants only
+        if found and link.ask(f"SELECT 1 FROM callboard_{named[1]} LIMIT 1"):  # noqa: S608 - constants only
             raise StoreError(f"job store {link.name}: it needs an empty table {table}, and that has rows; drop it if a "
                              "migration wrote them before a backup was restored. Nothing was changed")
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store.sql.columns import new_version
 from callboard.backends.store.sql.expiries import EXPIRES
-from callboard.backends.store.sql.job_row import AWAITED, HAS_ENTRIES, STOP, TIMELESS
+from callboard.backends.store.sql.job_row import AWAITED, HAS_ENTRIES, NEVER_EXPIRES, STOP
 from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.records import JobState
 from callboard.core.storage.batches import join_pieces, ref_of, split_pieces, without_pieces
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 COUNTED: Final = ("delayed", "ready", "assigned", "running", "failed", "finished")
 """The counters that follow from the stored jobs."""
-_FLAG_BITS: Final = STOP, AWAITED, HAS_ENTRIES, TIMELESS
+_FLAG_BITS: Final = STOP, AWAITED, HAS_ENTRIES, NEVER_EXPIRES
 _RUN: Final = "epoch hand hand_place outcome node assigned_ms taken_ms started_ms"
 _NO_RUN: Final = RangeRun()
 

@@ -65,7 +65,7 @@ class SqlJobs:
         """Copy the next jobs, and return the updated ledger."""
         link = self._link
         if not ledger.cursor:
-            link.ask(f"SELECT count(*) FROM {counts_table(link)}{link.surely}")  # noqa: S608 - constants only
+            link.ask(f"SELECT count(*) FROM {counts_table(link)}{link.locking_suffix}")  # noqa: S608 - constants only
             zeros = ", ".join(f"{quoted(link, name)} = 0" for name in COUNTED)
             link.ask(f"UPDATE {counts_table(link)} SET {zeros}")  # noqa: S608 - as above
         scene = self._scene()

@@ -70,7 +70,7 @@ class Rows(NamedTuple, Generic[_T]):
             first, second = self.key
             where = f"WHERE {first} >= {params[0]} AND ({first} > {params[0]} OR {second} > {params[1]})"
             values.insert(0, cursor[0])
-        rest = f"FROM callboard_{self.table} {where} ORDER BY {', '.join(self.key)} LIMIT ?{link.surely}"
+        rest = f"FROM callboard_{self.table} {where} ORDER BY {', '.join(self.key)} LIMIT ?{link.locking_suffix}"
         lengths = " + ".join(f"coalesce(length({column}), 0)" for column in self.large)
         sizes = [int(size) for (size,) in link.ask(f"SELECT {lengths} {rest}", *values, BATCH_MAX_ROWS)]
         if not sizes:

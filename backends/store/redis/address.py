@@ -104,7 +104,7 @@ def parse_address(url: str) -> RedisAddress:
         known = ("name", "db", *(_TLS_FILES if scheme == "rediss" else ()))
         raise InvalidArgument(f"a Redis address has no option {min(options)!r}{did_you_mean(min(options), known)}; "
                               f"{parts.scheme}:// has {', '.join(known)}")
-    return RedisAddress(shown, name, "redis+unix" if socket else scheme, arguments, _kept(url, arguments),
+    return RedisAddress(shown, name, "redis+unix" if socket else scheme, arguments, _tracked_login(url, arguments),
                         () if socket else servers, service)
 
 
@@ -128,7 +128,7 @@ def _take_tls(options: dict[str, str], *, encrypted: bool) -> dict[str, Any]:
     return arguments | {"ssl_check_hostname": checks_name}  # redis-py 5 checks no name by default
 
 
-def _kept(url: str, arguments: dict[str, Any]) -> Login:
+def _tracked_login(url: str, arguments: dict[str, Any]) -> Login:
     """Return a Login that keeps the credentials in `arguments` current."""
     return Login(url, _is_refusal, lambda address: arguments.update(
         {"username": None, "password": None} | _login_of(_split(address)[0])))

@@ -142,7 +142,7 @@ class RedisNotifier:
 
     def _serve(self) -> bool:
         try:
-            self._connect_and_attend()
+            self._connect_and_receive()
         except (QueueError, Refused, redis.RedisError, OSError, ValueError) as error:
             if not self._closed:
                 _LOG.debug("notifications from %s are not being received: %s", self._client.address.shown, error)
@@ -154,19 +154,19 @@ class RedisNotifier:
             self._confirmed = set()
             self._wake.wait_for(lambda: self._closed, pause_s * random.uniform(0.5, 1.0))  # noqa: S311 - jitter
 
-    def _connect_and_attend(self) -> None:
+    def _connect_and_receive(self) -> None:
         connection = self._client.connect()
         try:
             with self._lock:
                 self._connection = connection
                 again = set(self._before)
-            self._attend(connection, again)
+            self._receive(connection, again)
         finally:
             with self._lock:
                 self._connection = None
             connection.disconnect()
 
-    def _attend(self, connection: Wire, missed: set[str]) -> None:
+    def _receive(self, connection: Wire, missed: set[str]) -> None:
         """Listen until the connection ends. Topics in `missed` count as notified, to cover the gap in connections."""
         asked = False
         subscribed: set[str] = set()

@@ -128,7 +128,7 @@ def _life(data: bytes) -> tuple[int, int, int, Step, int, bool]:
             raise CodecError("what became of its earlier runs can't be read")
 
 
-def given_job(payload: bytes) -> TakenJob | None:
+def dispatched_job(payload: bytes) -> TakenJob | None:
     """Decode a job dispatched by direct_dispatch.lua. Return None if there is none, or if `take` must handle it."""
     try:
         match _unpack(payload) if payload else None:

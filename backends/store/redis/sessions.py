@@ -42,15 +42,15 @@ def pack_pools(pools: Sequence[PoolReport]) -> bytes:
 def view(found: Sequence[Any]) -> SessionView:
     """Decode a session from views.lua. A malformed one is returned without pools, so that it can still be ended."""
     session, info, counter, ttl_ms, pools, alone, draining, held = found
-    about = NodeInfo(f"damaged-{session}", f"damaged-{session}")
+    node_info = NodeInfo(f"damaged-{session}", f"damaged-{session}")
     views: tuple[PoolView, ...] = ()
     try:
-        about, reports = _info(info), _pools(pools)
+        node_info, reports = _info(info), _pools(pools)
         by_queue = {shown_text(held[position]): int(held[position + 1]) for position in range(0, len(held), 2)}
         views = tuple(pool_view(report, by_queue) for report in reports)
     except (CodecError, ValueError, TypeError) as error:
         _LOG.warning("session %d in the job store can't be read, it gets no jobs: %s", session, error)
-    return SessionView(SessionId(session), about, counter, ttl_ms / 1000, views, draining=draining == 1,
+    return SessionView(SessionId(session), node_info, counter, ttl_ms / 1000, views, draining=draining == 1,
                        isolating=alone > 0)
 
 

@@ -7,6 +7,7 @@ from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.records import NewBatch, UniqueUntil
+from callboard.core.records.batches import batch_id
 from callboard.core.storage.assignments import ASSIGNMENT_SPAN
 from callboard.core.storage.batches import join_pieces, options_of, pack_options, shared_of
 from callboard.core.storage.ids import COUNTS, HEAD, MEMBER, split_id
@@ -37,7 +38,7 @@ _ESCAPED: Final = re.compile(rb"\\x([0-9a-f]{2})")
 def encode_jobs(parts: Iterable[NewJob | NewBatch]) -> list[list[object]]:
     """Encode new jobs for insert.lua, as groups of consecutive similar jobs and as multi-job batches."""
     groups: list[list[object]] = []
-    for _, alike in groupby(parts, _likeness):
+    for _, alike in groupby(parts, _group_key):
         found = list(alike)
         jobs = [part for part in found if not isinstance(part, NewBatch)]
         groups += [_group(jobs)] if jobs else [_batch_group(part) for part in found if isinstance(part, NewBatch)]
@@ -57,7 +58,7 @@ def set_beside(groups: list[list[Any]]) -> list[bytes]:
     return beside
 
 
-def _likeness(job: NewJob | NewBatch) -> tuple[object, ...]:
+def _group_key(job: NewJob | NewBatch) -> tuple[object, ...]:
     return () if isinstance(job, NewBatch) else (shared_of(job), job.unique is None, MEMBER in job.id)
 
 
@@ -69,7 +70,7 @@ def slice_jobs(bodies: Sequence[bytes]) -> int:
 def _batch_group(batch: NewBatch) -> list[object]:
     group, bodies = _group([batch.job]), batch.bodies
     per = slice_jobs(bodies)
-    group[6:8] = [batch.stored_id], [join_pieces(bodies[at : at + per]) for at in range(0, len(bodies), per)]
+    group[6:8] = [batch_id(batch)], [join_pieces(bodies[at : at + per]) for at in range(0, len(bodies), per)]
     return [*group, len(bodies), per]
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from .changes import free_keys
 from .columns import frees_at_start
 from .expiries import drop_expiries
-from .range_cuts import do_at, grids
+from .range_cuts import calls_for_keys, do_at
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -74,7 +74,7 @@ class Choice:
         self._rows: list[Chosen] | None = None
         self.ran_dry = False
 
-    def passed(self) -> Key | None:
+    def skipped(self) -> Key | None:
         """Return the first multi-job range that was skipped because another transaction has locked it."""
         long = self._tx.run(*self._request.long_runs).fetchall()
         chosen = {(row[0], row[2]) for row in self._chosen()} if long else set[tuple[int, int]]()
@@ -156,7 +156,7 @@ def may_be_plain(run: Chosen) -> bool:
 def started(tx: Tx, chosen: Sequence[Chosen]) -> list[list[TakenColumns]]:
     """Start assigned ranges immediately. Return the rows for their node, which are valid after the commit."""
     free_keys(tx, [(run[5], run[6]) for run in chosen if run[5] is not None and frees_at_start(run[7])])
-    return [tx.ask(*call) for call in grids(tx, "leader.assigned", [*map(_KEY, chosen)])]
+    return [tx.ask(*call) for call in calls_for_keys(tx, "leader.assigned", [*map(_KEY, chosen)])]
 
 
 # An estimate of the rows to lock for a number of jobs at the head of a wait list. No statement can read ranges up to a

@@ -71,7 +71,7 @@ def piece_of(row: TakenColumns, first: int, till: int) -> TakenColumns:
     return (*row[:-2], first, till)
 
 
-def as_given(rows: Iterable[TakenColumns]) -> list[TakenColumns]:
+def by_token(rows: Iterable[TakenColumns]) -> list[TakenColumns]:
     """Sort rows by fencing token."""
     return sorted(rows, key=itemgetter(-4, -3, -2))
 

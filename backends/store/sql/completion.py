@@ -64,7 +64,7 @@ class Running:
 def locked(row: AssignmentRow) -> Locked:
     """Return the row's range."""
     batch, first, till = row[:3]
-    return Locked(Table.HANDS, batch, first, till)
+    return Locked(Table.ASSIGNMENTS, batch, first, till)
 
 
 def is_completion(outcome: Outcome) -> bool:

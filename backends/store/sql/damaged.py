@@ -62,7 +62,7 @@ class DamagedPart(Part):
     def finish(self, session: SessionId, outcomes: Sequence[Outcome]) -> FinishReceipt:
         raise NotImplementedError
 
-    def _sound(self, session: SessionId, rows: Sequence[TakenColumns], shared: Mapping[int, bytes]) -> TakenJobs:
+    def _intact_jobs(self, session: SessionId, rows: Sequence[TakenColumns], shared: Mapping[int, bytes]) -> TakenJobs:
         """Return the intact jobs. Damaged ones fail permanently, under an id that an operator can type."""
         ranges: list[AssignedRange] = []
         damaged: list[TakenColumns] = []

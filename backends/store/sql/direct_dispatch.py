@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from callboard.core.records import DirectDispatch, Epoch
 
-    from .new_jobs import Alike
+    from .new_jobs import BatchGroup
     from .tx import StoreRow, Tx
 
 _SEPARATOR: Final = " "
@@ -30,24 +30,24 @@ _SEPARATOR: Final = " "
 class DirectDispatcher:
     """The direct dispatch of a single job, pushed to a queue that has a dispatch target."""
 
-    def __init__(self, tx: Tx, rule: str, row: Alike, tell: Callable[[Tx, DirectDispatcher], None]) -> None:
+    def __init__(self, tx: Tx, rule: str, row: BatchGroup, notify: Callable[[Tx, DirectDispatcher], None]) -> None:
         """Queue the checks of the target. Their results arrive with the next statement.
 
         Args:
             tx: The push's transaction, which has not written the job yet.
             rule: The dispatch target, as stored in the queue's row.
             row: The job.
-            tell: Arranges for the node to be notified after the commit.
+            notify: Arranges for the node to be notified after the commit.
         """
         epoch, session, most, self.pool = rule.split(_SEPARATOR, 3)
         self.epoch, self.session, self._most = int(epoch), SessionId(int(session)), int(most)
         self._queue = row.queue
-        self._notify_before_commit = tell
+        self._notify_before_commit = notify
         ((_, key, _, _),) = row.own
         self._plain = int(key is None and row.common.key_spec is None)
         self.batch = 0
         self._locked = tx.ask("dispatch.lock", self.epoch, self.session, row.queue)
-        self._room = tx.ask("dispatch.room", self.session, self.pool, row.queue)
+        self._capacity = tx.ask("dispatch.room", self.session, self.pool, row.queue)
 
     @property
     def topic(self) -> str:
@@ -56,7 +56,7 @@ class DirectDispatcher:
 
     def carry_out(self, tx: Tx, batch: int) -> bool:
         """Assign the job, whose batch is written, to the target pool. Return False if the target is no longer valid."""
-        if not self._locked or not self._room or not self._has_room(*self._room[0]):
+        if not self._locked or not self._capacity or not self._has_capacity(*self._capacity[0]):
             return False
         ttl_s, heartbeat_ms = self._locked[0]
         if heartbeat_ms is None or not beats(tx.now_ms - heartbeat_ms, ttl_s * 1000):
@@ -68,7 +68,7 @@ class DirectDispatcher:
         self._notify_before_commit(tx, self)
         return True
 
-    def _has_room(self, queues: str, capacity: int, held: str | None) -> bool:
+    def _has_capacity(self, queues: str, capacity: int, held: str | None) -> bool:
         served = {share.queue for share in unpack_queues(queues)}
         rows: dict[str, int] = json.loads(held or "{}")
         return self._queue in served and sum(rows.get(queue, 0) for queue in served) < min(capacity, self._most)

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 ROUNDS_MAX: Final = 10
 ANYWHERE: Final = tuple(Table)
-LIVING: Final = Table.WAITS, Table.HANDS
+LIVING: Final = Table.WAITS, Table.ASSIGNMENTS
 
 
 def table_of(row: JobRow) -> Table | None:
@@ -38,7 +38,7 @@ def table_of(row: JobRow) -> Table | None:
         return Table.WAITS
     if row.stored is None:
         return None
-    return Table.HANDS if row.stored < JobState.COMPLETED else Table.ENDS
+    return Table.ASSIGNMENTS if row.stored < JobState.COMPLETED else Table.ENDS
 
 
 def run_of(row: JobRow) -> Locked | None:
@@ -147,9 +147,9 @@ def as_held(array: Callable[[Sequence[object]], object], jobs: Sequence[Held]) -
     """Select the jobs that a node reports as held."""
     refs = {one.ref for one in jobs}
     if any(one.ref % BATCH_SPAN or split_id(one.id) for one in jobs):
-        return by_ref(array(list(refs)), Table.HANDS)
+        return by_ref(array(list(refs)), Table.ASSIGNMENTS)
     batches = array([ref // BATCH_SPAN for ref in refs])
-    return JobLocks((Table.HANDS,), [("finding.lock_single", batches)], ("finding.rows_single", batches))
+    return JobLocks((Table.ASSIGNMENTS,), [("finding.lock_single", batches)], ("finding.rows_single", batches))
 
 
 def by_id(array: Callable[[Sequence[object]], object], ids: Iterable[str], *tables: Table) -> JobLocks:
@@ -166,4 +166,4 @@ def if_free(refs: object, table: Table) -> JobLocks:
 
 def held_by(session: int) -> JobLocks:
     """Select the first job of each of a session's ranges. The session must be locked, so that it gets no more."""
-    return JobLocks((Table.HANDS,), [("finding.lock_hands_of", session)], ("finding.rows_of", session))
+    return JobLocks((Table.ASSIGNMENTS,), [("finding.lock_hands_of", session)], ("finding.rows_of", session))

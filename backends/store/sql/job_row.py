@@ -24,7 +24,7 @@ AWAITED: Final = 2
 """Flag in `lives`: clients are notified when the job ends."""
 HAS_ENTRIES: Final = 4
 """Flag in `lives`: the job has key-value entries, which are deleted with it."""
-TIMELESS: Final = 8
+NEVER_EXPIRES: Final = 8
 """Flag in `lives`: an operator retried the job, so it no longer expires."""
 
 _STATES: Final = {int(state): state for state in JobState}
@@ -118,7 +118,7 @@ class JobRow(NamedTuple):
     @property
     def expires_ms(self) -> int | None:
         """The expiry time shown to users."""
-        return None if self.flags & TIMELESS else self.pushed_expires_ms
+        return None if self.flags & NEVER_EXPIRES else self.pushed_expires_ms
 
     @property
     def expiring_ms(self) -> int | None:

@@ -190,8 +190,8 @@ class KvPart(Part):
 
     def _push_for(self, tx: Tx, changes: Sequence[Change]) -> None:
         if jobs := [job for change in changes for job in change.jobs]:
-            give = self._dispatcher if may_dispatch_child(changes) else None
-            _, new = push_in(tx, self._insert, jobs, self._bound, give=give)
+            dispatch = self._dispatcher if may_dispatch_child(changes) else None
+            _, new = push_in(tx, self._insert, jobs, self._bound, dispatch=dispatch)
             if new < len(jobs) and any(change.fresh for change in changes):
                 raise refusals.not_fresh()
 
@@ -233,12 +233,12 @@ def _facts(tx: Tx, reads: Sequence[Call], jobs: NamedJobs, others: Sequence[Call
             entries.update(((call[1], entry_id), (version, position)) for entry_id, version, position in tx.run(*call))
         else:
             in_feed.update(n for (n,) in tx.run(*call))
-    standings = jobs.read(tx)
+    job_facts = jobs.read(tx)
     feed_of: dict[str, list[int]] = {}
     for call in others:
         for n, job_id in tx.run(*call):
             feed_of.setdefault(flow_of(job_id), []).append(n)
-    return Facts(tx.now_ms, entries, standings, in_feed, feed_of)
+    return Facts(tx.now_ms, entries, job_facts, in_feed, feed_of)
 
 
 def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
@@ -293,7 +293,7 @@ class NamedJobs:
     def __init__(self, changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> None:
         """Choose the statements. If the changes only test whether jobs run, only assigned jobs are locked."""
         self._ids = named_jobs(changes)
-        self._tables = ANYWHERE if any(change.moves or change.owner for change in changes) else (Table.HANDS,)
+        self._tables = ANYWHERE if any(change.moves or change.owner for change in changes) else (Table.ASSIGNMENTS,)
         self._releases = _releases(changes, len(self._ids)) if any(change.moves for change in changes) else {}
         self._waiters: dict[str, NewWaiter] = {}
         self._rows: dict[str, JobRow] = {}
@@ -327,9 +327,9 @@ class NamedJobs:
                     and meant(event, limited=bool(job.limited), flow=False) is event):
                 self._waiters[job.id] = job
 
-    def move(self, tx: Tx, changes: Sequence[Change], standings: Mapping[str, JobFacts]) -> int:
+    def move(self, tx: Tx, changes: Sequence[Change], job_facts: Mapping[str, JobFacts]) -> int:
         """Move and flag jobs by the changes whose conditions hold. Return the number that became ready."""
-        moves, stops = moves_of(changes, standings)
+        moves, stops = moves_of(changes, job_facts)
         rows, changed = self._rows, Changes(tx)
         ready = self._release(tx, [move for move in moves if move.job_id in self._waiters])
         for job_id in jobs_with_entries(changes):

@@ -28,7 +28,7 @@ from callboard.core.storage.wait_lists import LATER, UNROUTABLE, span_of
 from .columns import id_in, storable, unpack_queues
 from .dialect import Fence
 from .expiries import put_expiries
-from .range_cuts import Cuts, Locked, Table, grids, index_key
+from .range_cuts import Cuts, Locked, Table, calls_for_keys, index_key
 from .release import expire, has_expired, release, release_reads
 from .tx import DELAYED, READY, Part, Tx, again
 
@@ -81,12 +81,12 @@ class LeaderPart(Part):
 
     def poll(self, epoch: Epoch) -> LeaderPoll:
         next_list: Call = "board.next_list", *span_of(UNROUTABLE)
-        comes: tuple[Call, ...] = ("leader.next_due",), ("leader.next_expiry",)
-        with self._read_tx(("leader.ready",), ("leader.isolated",), *comes, next_list, ("leader.entries",),
+        next_times: tuple[Call, ...] = ("leader.next_due",), ("leader.next_expiry",)
+        with self._read_tx(("leader.ready",), ("leader.isolated",), *next_times, next_list, ("leader.entries",),
                            *VIEWS) as tx:
             tx.fenced(epoch)
             ready = bool(tx.run("leader.ready").fetchall() or tx.run("leader.isolated").fetchall())
-            found = [tx.run(*call).fetchone()[0] for call in comes]
+            found = [tx.run(*call).fetchone()[0] for call in next_times]
             instants_ms = [at_ms for at_ms in found if at_ms is not None]
             return LeaderPoll(
                 sessions=session_views(tx), ready=ready,
@@ -131,7 +131,7 @@ class LeaderPart(Part):
             self._backlog = Backlog(tx.now_ms)
         half, served = limit // 2, {queue for queue, jobs in counts.items() if 4 * jobs >= limit}
         refs = {*self._begun, *self._backlog.turns(max(0, half - len(self._begun)), served)}
-        calls = grids(tx, "leader.due_among", [(batch, at + 1) for batch, at in map(split_ref, refs)])
+        calls = calls_for_keys(tx, "leader.due_among", [(batch, at + 1) for batch, at in map(split_ref, refs)])
         tx.ahead(*calls)
         others = [run for call in calls for run in map(Due._make, tx.run(*call))
                   if run.list_name == LATER and run.due_ms <= tx.now_ms]

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.caches import transient_cache
 from callboard.core.records import NewBatch, NewJob
+from callboard.core.records.batches import batch_id
 from callboard.core.storage.batches import SHARED, join_pieces, options_of, pack_options, shared_of
 from callboard.core.storage.placement import pushed_due_ms, pushed_expiry_ms, pushed_spot, waits_for_others
 from callboard.core.storage.wait_lists import state_in
@@ -35,7 +36,7 @@ class Common(NamedTuple):
     options: bytes
 
 
-class Alike(NamedTuple):
+class BatchGroup(NamedTuple):
     """A group of consecutive batches with the same options.
 
     Attributes:
@@ -56,13 +57,13 @@ class Alike(NamedTuple):
         return state_in(self.spot.list_name)
 
 
-def rows_of(parts: Sequence[NewJob | NewBatch], now_ms: int, aging_s: Mapping[str, float]) -> list[Alike]:
+def rows_of(parts: Sequence[NewJob | NewBatch], now_ms: int, aging_s: Mapping[str, float]) -> list[BatchGroup]:
     """Convert jobs to rows, keeping their order. `aging_s` is keyed by queue."""
-    groups: list[Alike] = []
+    groups: list[BatchGroup] = []
     for kind, following in groupby(parts, type):
         some: list[Any] = list(following)
         if kind is NewBatch:
-            groups += [_group(batch.job, [(batch.stored_id, None, join_pieces(batch.bodies), len(batch.bodies))],
+            groups += [_group(batch.job, [(batch_id(batch), None, join_pieces(batch.bodies), len(batch.bodies))],
                               now_ms, aging_s[batch.job.queue]) for batch in some]
         else:
             groups += [_group(jobs[0], [(job.id, job.unique, job.body, 1) for job in jobs], now_ms,
@@ -102,8 +103,8 @@ def _alike(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
         yield from [some] if some[0].key_spec is None else [list(part) for _, part in groupby(some, waits_for_others)]
 
 
-def _group(first: NewJob, own: Sequence[Own], now_ms: int, aging_s: float) -> Alike:
+def _group(first: NewJob, own: Sequence[Own], now_ms: int, aging_s: float) -> BatchGroup:
     expires_ms = pushed_expiry_ms(first, now_ms)
     common = Common(first.queue, first.name, first.priority, pushed_due_ms(first, now_ms), now_ms, expires_ms,
                     first.key_spec, pack_options(options_of(first)))
-    return Alike(pushed_spot(first, now_ms, aging_s), common, own)
+    return BatchGroup(pushed_spot(first, now_ms, aging_s), common, own)

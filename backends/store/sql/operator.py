@@ -125,9 +125,9 @@ class OperatorPart(Part):
 
     @again
     def cancel(self, job_id: str) -> CancelResult:
-        finding = by_id(self._dialect.array, [job_id], *LIVING)
-        with self._write_tx(*finding.calls) as tx:
-            rows = finding.rows(tx)
+        locks = by_id(self._dialect.array, [job_id], *LIVING)
+        with self._write_tx(*locks.calls) as tx:
+            rows = locks.rows(tx)
             if not rows or (row := rows[0]).state is JobState.FORGOTTEN:
                 raise refusals.no_job(job_id)
             if row.state not in LIVE:
@@ -179,11 +179,11 @@ class OperatorPart(Part):
     def _purge(self, runs: Sequence[_Run], spared: Collection[str]) -> tuple[int, list[_Run]]:
         """Purge each range up to where it was split meanwhile. Return the number of jobs purged and the remainders."""
         tills = {ref_of(batch, first): till for batch, first, till in runs}
-        finding = by_ref(self._dialect.array(list(tills)), *LIVING)
-        with self._write_tx(*finding.calls) as tx:
+        locks = by_ref(self._dialect.array(list(tills)), *LIVING)
+        with self._write_tx(*locks.calls) as tx:
             changes, jobs = Changes(tx), 0
             left: list[_Run] = []
-            for row in finding.rows(tx):
+            for row in locks.rows(tx):
                 till = min(tills[row.ref], row.run[1])
                 if row.state in _PURGED and not is_compensation(row.id, row.name) and row.id not in spared:
                     changes.purge(row, till)
@@ -247,9 +247,9 @@ class OperatorPart(Part):
 
     @again
     def _forget_found(self, found: list[int]) -> int:
-        finding = by_ref(self._dialect.array(found), Table.ENDS)
-        with self._write_tx(*finding.calls) as tx:
-            return _change(tx, [row for row in finding.rows(tx) if row.state is JobState.FAILED], Event.FORGET)
+        locks = by_ref(self._dialect.array(found), Table.ENDS)
+        with self._write_tx(*locks.calls) as tx:
+            return _change(tx, [row for row in locks.rows(tx) if row.state is JobState.FAILED], Event.FORGET)
 
 
 def _jobs_in(runs: list[_Run]) -> int:
@@ -261,7 +261,7 @@ def _set_paused(tx: Tx, queue: str, *, paused: bool) -> None:
     tx.run("operator.set_paused", int(paused), queue)
     runs = tx.run("operator.assigned_of_queue", queue).fetchall() if paused else []
     if assigned := [ref_of(batch, at) for batch, first, till in runs for at in range(first, till)]:
-        rows = by_ref(tx.array(assigned), Table.HANDS).rows(tx)
+        rows = by_ref(tx.array(assigned), Table.ASSIGNMENTS).rows(tx)
         _change(tx, [row for row in rows if row.state is JobState.ASSIGNED], Event.WITHDRAW)
     tx.freed()
     tx.topics.add("nodes")

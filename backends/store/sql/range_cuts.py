@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 Key = tuple[int, int]
 """A batch, and a range's `till` or a job's index."""
-_PACK: Final = itemgetter(0)
+_BATCH: Final = itemgetter(0)
 _POSITION: Final = itemgetter(1)
 
 
@@ -33,7 +33,7 @@ class Table(Enum):
     """The tables that hold ranges, in lock order. Each value is the suffix of that table's statement names."""
 
     WAITS = "waits"
-    HANDS = "hands"
+    ASSIGNMENTS = "hands"
     ENDS = "ends"
 
 
@@ -43,14 +43,14 @@ def index_key(position: int, ref: int) -> tuple[int, int, int]:
     return position, batch, at + 1
 
 
-def grids(tx: Tx, name: str, keys: Sequence[Key], *values: object) -> list[Call]:
+def calls_for_keys(tx: Tx, name: str, keys: Sequence[Key], *values: object) -> list[Call]:
     """Build calls that together select exactly `keys`, for a statement that takes batches times indexes.
 
     One call covers any number of single-job batches, or all ranges of one batch.
     """
     if not keys:
         return []
-    batches, positions = [*map(_PACK, keys)], [*map(_POSITION, keys)]
+    batches, positions = [*map(_BATCH, keys)], [*map(_POSITION, keys)]
     if positions.count(positions[0]) == len(positions):
         return [(name, tx.array(batches), tx.array(positions[:1]), *values)]
     rows = Counter(batches)
@@ -68,7 +68,7 @@ def grids(tx: Tx, name: str, keys: Sequence[Key], *values: object) -> list[Call]
 
 def do_at(tx: Tx, name: str, keys: Sequence[Key], *values: object) -> None:
     """Run a statement like `Tx.do` for the rows with these keys."""
-    for call in grids(tx, name, keys, *values):
+    for call in calls_for_keys(tx, name, keys, *values):
         tx.do(*call)
 
 

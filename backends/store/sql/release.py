@@ -85,5 +85,5 @@ def release(tx: Tx, session: SessionId, reason: str, why: str, counter: int | No
     changes.flush()
     tx.topics.add(f"session-{session}")
     tx.do("node.drop_pools", session)
-    tx.let_go(session)
+    tx.drop_held(session)
     return Released(len(rows) - lost - doubted, lost, tuple(quarantined), doubted=doubted)

@@ -62,7 +62,7 @@ def never_silent(_kind: str, patch: Patch) -> None:
 
 def room_for_all(_kind: str, patch: Patch) -> None:
     """Nobody counts what the pool holds."""
-    patch.setattr(commands.DirectDispatcher, "_has_room", lambda *_: True)
+    patch.setattr(commands.DirectDispatcher, "_has_capacity", lambda *_: True)
 
 
 def ends(how: str):

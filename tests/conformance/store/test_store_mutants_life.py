@@ -187,7 +187,7 @@ def aging_ignored(patch: Patch) -> None:
 
 def runs_not_recorded(patch: Patch) -> None:
     """Nothing is kept of runs."""
-    patch.setattr(JobRow, "_tell", lambda _self, _run: None)
+    patch.setattr("callboard.backends.store.memory.rows.add_run", lambda history, _run: history)
 
 
 def old_cluster_still_welcome(patch: Patch) -> None:

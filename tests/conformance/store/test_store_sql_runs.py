@@ -405,7 +405,7 @@ PLANTED = {
         "sqlite", check_an_empty_pack_stays_as_long_as_its_single_jobs,
         setting(prune, "ids_of", lambda _head: ("", ""))),
     "a run is passed by": (
-        "server", check_assign_waits_for_the_first_range, setting(Choice, "passed", nothing)),
+        "server", check_assign_waits_for_the_first_range, setting(Choice, "skipped", nothing)),
     "the leader sleeps": (
         "server", check_a_leader_that_passed_a_job_by_does_not_sleep,
         setting(assign, "_wait", lambda tx, _: WAIT(tx, ()))),

@@ -147,5 +147,5 @@ def test_error_code_of_newer_learners_is_recognised(opened):
             return "etcdserver: rpc not supported for learner"
 
     client = opened()._client
-    assert "learner" in client._judge(client._servers[0], Newer())
+    assert "learner" in client._retryable_error(client._servers[0], Newer())
     assert client._servers[0].endpoint.is_failed()

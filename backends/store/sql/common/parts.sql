@@ -16,7 +16,7 @@ SELECT x.pack, x.till FROM (
     SELECT DISTINCT r.pack, r.till FROM {part $1} {within $2 r j.pack} ORDER BY 1, 2) AS k
 {locking $2 $3}
 
--- Ranges by key: see `range_cuts.grids`.
+-- Ranges by key: see `range_cuts.calls_for_keys`.
 -- name: ranges
 pack {ints ?1} AND till {ints ?2}
 

@@ -45,7 +45,7 @@ class Listener:
     """The receiver of other processes' notifications. It has its own connection and calls the local subscribers."""
 
     def __init__(
-        self, connect: Callable[[float], Driver], statements: Mapping[str, str], here: Notifier, sender: str, *,
+        self, connect: Callable[[float], Driver], statements: Mapping[str, str], local: Notifier, sender: str, *,
         callers: bool
     ) -> None:
         """Set up the listener without starting it.
@@ -53,13 +53,13 @@ class Listener:
         Args:
             connect: Opens a connection with the given read timeout in seconds.
             statements: The dialect's statements.
-            here: This process's subscribers.
+            local: This process's subscribers.
             sender: The local sender's id. Its notifications are already delivered locally.
             callers: If True, poll for jobs pushed in callers' own transactions, whose commits do not notify.
         """
         self._connect = connect
         self._statements = statements
-        self._here = here
+        self._local = local
         self._sender = sender
         self.own = f"own-{sender}"
         self._changed = threading.Condition()
@@ -86,7 +86,7 @@ class Listener:
 
     def new(self) -> list[str]:
         """Return the subscribed topics that have no baseline yet."""
-        topics = self._here.topics()
+        topics = self._local.topics()
         with self._changed:
             return sorted(topics - self._seen.keys())
 
@@ -94,14 +94,14 @@ class Listener:
         """Record the topics' latest notifications as the baseline for detecting new ones."""
         found = {key: counter for key, counter, _ in rows}
         with self._changed:
-            for topic in self._here.topics().intersection(topics):  # a subscriber may have left meanwhile
+            for topic in self._local.topics().intersection(topics):  # a subscriber may have left meanwhile
                 self._seen.setdefault(topic, found.get(key_of(topic), 0))
             self._changed.notify_all()
 
     def forget(self, topic: str) -> None:
         """Drop the topic's baseline if it has no subscribers left."""
         with self._changed:
-            if topic not in self._here.topics():
+            if topic not in self._local.topics():
                 self._seen.pop(topic, None)
 
     def wait_for(self, topic: str, wait_s: float) -> None:
@@ -135,7 +135,7 @@ class Listener:
 
     def _serve(self) -> None:
         try:
-            self._attend()
+            self._receive()
         except (MySQLError, OSError, QueueError) as error:
             if not self._closed:
                 _LOG.warning("notifications between nodes are unavailable until the store is reachable again; "
@@ -148,7 +148,7 @@ class Listener:
             self._changed.notify_all()
             self._changed.wait_for(lambda: self._closed, pause_s)
 
-    def _attend(self) -> None:
+    def _receive(self) -> None:
         self._raw = raw = self._connect(_ANSWER_S)
         try:
             connection = MariadbConnection(raw)
@@ -188,7 +188,7 @@ class Listener:
             self._changed.wait_for(lambda: self._closed, pace.next_s(lively=lively, took_s=took_s))
 
     def _listened(self) -> list[str]:
-        return [*self._here.topics(), self.own]
+        return [*self._local.topics(), self.own]
 
     def _poll_once(self, connection: MariadbConnection) -> None:
         """Poll once for notifications."""
@@ -224,7 +224,7 @@ class Listener:
         notified: list[str] = []
         with self._changed:
             missed, self._is_down = self._is_down, False
-            listened = {*self._here.topics(), self.own}
+            listened = {*self._local.topics(), self.own}
             for topic in topics:
                 counter, sender = found.get(key_of(topic), (0, ""))
                 before = self._seen.get(topic)
@@ -236,7 +236,7 @@ class Listener:
         if notified:
             self.mark_active()
         for topic in notified:
-            self._here.notify(topic)
+            self._local.notify(topic)
 
     def _check_caller_pushes(self, callers: int | None) -> None:
         """Notify the leader if the count of jobs pushed in callers' transactions has changed. Pruning resets it."""
@@ -244,7 +244,7 @@ class Listener:
         if callers and callers != before:
             self.mark_active()
             for topic in ("leader", DUE_TOPIC):
-                self._here.notify(topic)
+                self._local.notify(topic)
 
 
 def key_of(topic: str) -> str:

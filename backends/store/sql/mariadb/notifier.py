@@ -64,8 +64,8 @@ class MariadbNotifier:
         self._statements = statements
         self._wait_s = wait_s
         self._callers = callers
-        self._here = Notifier("callboard-bells")
-        self._near = SocketNotifier(subject)
+        self._local = Notifier("callboard-bells")
+        self._sockets = SocketNotifier(subject)
         self._tidy_s = 0.0
         self._closed = False
         self._begin()
@@ -77,7 +77,7 @@ class MariadbNotifier:
 
     def _begin(self) -> None:
         self._sender = secrets.token_hex(8)
-        self._listener = Listener(self._connect, self._statements, self._here, self._sender, callers=self._callers)
+        self._listener = Listener(self._connect, self._statements, self._local, self._sender, callers=self._callers)
         self._lock = threading.RLock()  # used directly: an interrupt in `with condition` can leave it locked
         self._changed = threading.Condition(self._lock)
         self._unsent: set[str] = set()
@@ -88,9 +88,9 @@ class MariadbNotifier:
         """Call `callback` at each notification on `topic`, until the subscription is closed."""
         subscription = ExitStack()
         subscription.callback(lambda: self._listener.forget(topic))
-        subscription.callback(self._here.listen(topic, callback).close)
+        subscription.callback(self._local.listen(topic, callback).close)
         with suppress(StoreUnavailable):  # no safe directory for sockets, so only the table is used
-            subscription.callback(self._near.listen(topic, callback).close)
+            subscription.callback(self._sockets.listen(topic, callback).close)
         self._listener.start()
         with self._lock:
             self._start()
@@ -110,8 +110,8 @@ class MariadbNotifier:
 
     def notify_local(self, topic: str) -> None:
         """Notify listeners in this process and on this machine."""
-        self._near.notify(topic)
-        self._here.notify(topic)
+        self._sockets.notify(topic)
+        self._local.notify(topic)
         self._listener.mark_active()
 
     def notify_sql(self, *topics: str) -> str:
@@ -141,8 +141,8 @@ class MariadbNotifier:
             thread = self._thread
         join_thread(thread)
         self._listener.join()
-        self._near.close()
-        self._here.close()
+        self._sockets.close()
+        self._local.close()
 
     def _start(self) -> None:
         if self._closed or self._thread is not None:
@@ -177,7 +177,7 @@ class MariadbNotifier:
             connection = MariadbConnection(raw)
             while self._has_work_within(_REST_S):
                 with self._sending:
-                    self._work_off(connection)
+                    self._send_pending(connection)
                 self._served = True
                 if self._closed:
                     return
@@ -185,7 +185,7 @@ class MariadbNotifier:
             if raw.open:
                 raw.close()
 
-    def _work_off(self, connection: MariadbConnection) -> None:
+    def _send_pending(self, connection: MariadbConnection) -> None:
         """Handle the pending topics. This is a separate function so that the idle thread holds no reference to them."""
         new, unsent = self._next()
         if new:

@@ -14,7 +14,7 @@ from callboard.core.errors import InvalidArgument
 from .arrays import Array, register_dumpers
 from .caller import Caller
 from .errors import translate
-from .text import ours
+from .text import trusted_sql
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Sequence
@@ -68,7 +68,7 @@ def visit_loop(connection: LoopConnection, name: str) -> Generator[LoopCaller]:
 async def _by_psycopg(raw: psycopg.AsyncConnection[Any], statement: str, values: Sequence[object]) -> Rows:
     async with psycopg.AsyncRawCursor(raw, row_factory=tuple_row) as cursor:
         register_dumpers(cursor.adapters)
-        await cursor.execute(ours(statement), values, prepare=False, binary=True)
+        await cursor.execute(trusted_sql(statement), values, prepare=False, binary=True)
         return Rows(await cursor.fetchall() if cursor.description else [], cursor.rowcount)
 
 

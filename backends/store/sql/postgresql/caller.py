@@ -12,7 +12,6 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 
-
 class Caller(ImmediateConnection):
     """A `Connection` that runs statements in the caller's transaction."""
 

@@ -1,4 +1,4 @@
-"""The way of each topic: its channel or, behind a pooler, the query that stands in for it.
+"""The route of each topic: its channel or, behind a pooler, the query that stands in for it.
 
 The leader and each session have a channel. All other topics share the installation's, to which every listener listens.
 """

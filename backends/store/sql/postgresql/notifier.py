@@ -20,7 +20,7 @@ from .arrays import Ints, Texts
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from callboard.backends.store.sql.new_jobs import Alike
+    from callboard.backends.store.sql.new_jobs import BatchGroup
     from callboard.core.records import TakenJob
 
     from .connection import PostgresqlConnection
@@ -54,7 +54,7 @@ class PostgresqlNotifier:
         self.channel = channel
         self._wait_s = wait_s
         self._statements = statements
-        self._here = Notifier("callboard-bells")
+        self._local = Notifier("callboard-bells")
         self.closed = False
         self._begin()
         renew_in_children(self)
@@ -77,7 +77,7 @@ class PostgresqlNotifier:
 
     def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         """Call `callback` at each notification on `topic`, until the subscription is closed."""
-        handle = self._here.listen(topic, callback)
+        handle = self._local.listen(topic, callback)
         confirmed = self._listens
         if (channel := channels.channel_of(self.channel, topic)) != self.channel:
             with self._lock:
@@ -103,21 +103,21 @@ class PostgresqlNotifier:
 
     def notify_local(self, topic: str) -> None:
         """Notify listeners in this process."""
-        self._here.notify(topic)
+        self._local.notify(topic)
 
     def has_listener(self, topic: str) -> bool:
         """Return whether this process listens to the topic. A forked child has none of its parent's listeners."""
-        return self._here.has(topic)
+        return self._local.has(topic)
 
     def listen_for(self, topic: str, callback: Callable[[str], None]) -> SubscriptionHandle:
         """Subscribe to a topic that starts with `GIVEN`, passing each payload to `callback`."""
         payloads = self._payloads.setdefault(topic, deque())
 
-        def tell() -> None:
+        def deliver() -> None:
             while payloads:
                 callback(payloads.popleft())
 
-        return self.listen(topic, tell)
+        return self.listen(topic, deliver)
 
     def deliver_local(self, topic: str, text: str) -> None:
         """Notify listeners in this process, with a payload."""
@@ -152,7 +152,7 @@ class PostgresqlNotifier:
         if left is not None:
             self._wake()
             left.wait(5.0)
-        self._here.close()
+        self._local.close()
 
     def _join(self) -> None:
         with self._lock:
@@ -166,7 +166,7 @@ class PostgresqlNotifier:
     def channels(self) -> set[str]:
         """Return the channels to listen on."""
         with self._lock:
-            self._routed = {topic: channel for topic, channel in self._routed.items() if self._here.has(topic)}
+            self._routed = {topic: channel for topic, channel in self._routed.items() if self._local.has(topic)}
             self._confirmed = {channel: self._confirmed[channel] for channel in self._routed.values()}
             return {self.channel, *self._confirmed}
 
@@ -186,7 +186,7 @@ class PostgresqlNotifier:
 
     def is_follower(self) -> bool:
         """Return True if its polls may become rare while nothing happens."""
-        return channels.is_follower(self._here.topics())
+        return channels.is_follower(self._local.topics())
 
     def on_notification(self, payload: str) -> None:
         """Handle a received notification."""
@@ -203,7 +203,7 @@ class PostgresqlNotifier:
         """Record that LISTEN is active or, if `polls`, that `poll` will be called repeatedly."""
         self._polls = polls
         if not polls:
-            missed, self._may_have_missed = sorted(self._here.topics()) if self._may_have_missed else [], True
+            missed, self._may_have_missed = sorted(self._local.topics()) if self._may_have_missed else [], True
             for topic in missed:  # it may have been notified while disconnected
                 self.notify_local(topic)
             self._is_listening = True
@@ -211,7 +211,7 @@ class PostgresqlNotifier:
 
     def poll(self, connection: PostgresqlConnection) -> bool | None:
         """Poll once. Return whether it found work, or None if there are no listeners."""
-        topics = self._here.topics()
+        topics = self._local.topics()
         found = channels.watch(connection, self._statements, topics)
         before, self._seen = self._seen, {topic: value for topic, value in found.items() if topic in topics}
         changed = [topic for topic, value in self._seen.items() if value != before.get(topic)]
@@ -233,17 +233,17 @@ class PostgresqlNotifier:
 
 # The notification payload of a directly dispatched job, which saves its node a read.
 
-def encode_dispatch(row: Alike) -> str:
+def encode_dispatch(row: BatchGroup) -> str:
     """Encode, as ASCII, the fields that are known before the row is written."""
     common, ((job_id, _, body, _),) = row.common, row.own
-    about = (job_id, common.name, common.queue, b64encode(body).decode(), b64encode(common.options).decode(),
-             common.pushed_ms, common.due_ms)
-    return json.dumps(about, separators=(",", ":"))
+    encoded = (job_id, common.name, common.queue, b64encode(body).decode(), b64encode(common.options).decode(),
+               common.pushed_ms, common.due_ms)
+    return json.dumps(encoded, separators=(",", ":"))
 
 
 def decode_dispatch(text: str) -> TakenJob:
     """Decode a job from its batch, epoch, assignment number and encoded fields. Later versions may add fields."""
-    batch, epoch, assignment, about = text.split(" ", 3)
-    job_id, name, queue, body, options, pushed_ms, due_ms, *_ = json.loads(about)
+    batch, epoch, assignment, encoded = text.split(" ", 3)
+    job_id, name, queue, body, options, pushed_ms, due_ms, *_ = json.loads(encoded)
     return taken((int(batch), job_id, name, queue, b64decode(body), b64decode(options), pushed_ms, None, 0, 0, 0, 0,
                   due_ms, None, 1, 0, 1, int(epoch), int(assignment), 0, 1))

@@ -24,7 +24,7 @@ from callboard.backends.waker import Waker
 
 from .connection import PostgresqlConnection
 from .errors import first_line
-from .text import ours
+from .text import trusted_sql
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -64,7 +64,7 @@ class NotifyConnection:
             if self._waker is None:
                 self._start()
             self._subscribers += (subscriber,)
-        self.nudge()
+        self.wake()
 
     def _start(self) -> None:
         """Start the thread. It first takes the lock, so it sees the subscriber that is joining."""
@@ -76,7 +76,7 @@ class NotifyConnection:
             raise
         self._waker = waker
 
-    def nudge(self) -> None:
+    def wake(self) -> None:
         """Wake the thread, because a subscriber has something to send, has a new topic, or has closed."""
         with self._lock:
             if self._waker is not None:
@@ -92,7 +92,7 @@ class NotifyConnection:
         for one in self._subscribers:
             one.silent()
         end_s = time.monotonic() + pause_s
-        while self._let_go(self._closed()) and time.monotonic() < end_s:
+        while self._remove(self._closed()) and time.monotonic() < end_s:
             _wait(end_s - time.monotonic(), waker)
 
     def _has_ended(self) -> bool:
@@ -105,7 +105,7 @@ class NotifyConnection:
     def _closed(self) -> list[PostgresqlNotifier]:
         return [one for one in self._subscribers if one.closed]
 
-    def _let_go(self, closed: list[PostgresqlNotifier]) -> bool:
+    def _remove(self, closed: list[PostgresqlNotifier]) -> bool:
         """Remove closed subscribers. Return True if others remain."""
         if closed:
             with self._lock:
@@ -117,7 +117,7 @@ class NotifyConnection:
     def _serve(self, waker: Waker) -> None:
         try:
             with closing(self._connect()) as connection:
-                (self._poll_once if connection.shared else self._listen)(connection, waker)
+                (self._poll if connection.shared else self._listen)(connection, waker)
         except (psycopg.Error, OSError) as error:
             _LOG.warning("notifications between nodes are unavailable until the store is reachable again; "
                          "polling continues: %s", first_line(error) if isinstance(error, psycopg.Error) else str(error))
@@ -131,10 +131,10 @@ class NotifyConnection:
             closed, subscribers = self._closed(), self._subscribers
             wanted = {channel for one in subscribers for channel in one.channels()}
             if wanted != active or not ready:
-                connection.answer_soon()
+                connection.restart_deadline()
                 changes = [*(f'LISTEN "{name}"' for name in wanted - active),
                            *(f'UNLISTEN "{name}"' for name in active - wanted)]
-                raw.execute(ours("; ".join(changes) or "SELECT 1"))
+                raw.execute(trusted_sql("; ".join(changes) or "SELECT 1"))
                 active = wanted
             for one in subscribers:
                 one.confirm(active)
@@ -145,11 +145,11 @@ class NotifyConnection:
             raw.pgconn.consume_input()
             while (notification := raw.pgconn.notifies()) is not None:
                 self._on_notification(notification.relname.decode(), notification.extra.decode())
-            if not self._let_go(closed):
+            if not self._remove(closed):
                 return
             ready = _wait(_PING_S, waker, raw.pgconn.socket)
 
-    def _poll_once(self, connection: PostgresqlConnection, waker: Waker) -> None:
+    def _poll(self, connection: PostgresqlConnection, waker: Waker) -> None:
         """Poll instead of listening."""
         pace = PollInterval()
         while True:
@@ -159,7 +159,7 @@ class NotifyConnection:
                 one.send_pending(connection)
                 found.append(one.poll(connection))
                 one.connected(polls=True)
-            if not self._let_go(closed):
+            if not self._remove(closed):
                 return
             pause_s = pace.next_s(lively=True in found, took_s=time.monotonic() - begun_s,
                                   is_follower=any(one.is_follower() for one in self._subscribers))
@@ -179,7 +179,7 @@ def _wait(within_s: float, waker: Waker, *others: int) -> set[int]:
     return ready
 
 
-_lines: Final[WeakValueDictionary[tuple[str, str], NotifyConnection]] = WeakValueDictionary()
+_connections: Final[WeakValueDictionary[tuple[str, str], NotifyConnection]] = WeakValueDictionary()
 
 
 def connection_to(address: PostgresqlAddress, busy_s: float, read_row: str, store_id: str) -> NotifyConnection:
@@ -204,10 +204,10 @@ def connection_to(address: PostgresqlAddress, busy_s: float, read_row: str, stor
         return connection
 
     key = target.conninfo, address.schema
-    line = _lines.get(key)
-    if line is None:
-        line = _lines[key] = NotifyConnection(connect)
-    return line
+    shared = _connections.get(key)
+    if shared is None:
+        shared = _connections[key] = NotifyConnection(connect)
+    return shared
 
 
 def _check_store(connection: PostgresqlConnection, read_row: str, store_id: str) -> None:

@@ -17,7 +17,7 @@ from callboard.backends.store.sql.versions import Versions, has_tables, readable
 from .connection import PostgresqlConnection, refuse_old
 from .dialect import postgresql_dialect
 from .errors import translate
-from .text import ours
+from .text import trusted_sql
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -88,10 +88,10 @@ def versions_at(connection: psycopg.Connection[Any], address: PostgresqlAddress,
     """Read the schema versions on this connection. Raises psycopg.Error."""
     names = named(prefix, address.schema)
     query = partial(connection.execute, prepare=False)
-    if query(ours(f"SELECT to_regclass('{names}schema')")).fetchone() == (None,):
+    if query(trusted_sql(f"SELECT to_regclass('{names}schema')")).fetchone() == (None,):
         return Versions()
-    has = query(ours(f"SELECT version_num FROM {names}schema")).fetchall()  # noqa: S608 - a checked name
-    needs = query(ours(f"SELECT schema_version FROM {names}store")).fetchall()  # noqa: S608 - as above
+    has = query(trusted_sql(f"SELECT version_num FROM {names}schema")).fetchall()  # noqa: S608 - a checked name
+    needs = query(trusted_sql(f"SELECT schema_version FROM {names}store")).fetchall()  # noqa: S608 - as above
     return readable_versions(address.name, [row[0] for row in has], [row[0] for row in needs])
 
 
@@ -101,10 +101,10 @@ def _create(connection: psycopg.Connection[Any], address: PostgresqlAddress, pre
     schemas = connection.execute("SELECT 1 FROM pg_namespace WHERE nspname = %s", (address.schema,)).fetchall()
     if address.schema:
         if not schemas:  # an existing schema needs no privilege to create schemas
-            connection.execute(ours(f"CREATE SCHEMA {address.schema}"))
-        connection.execute(ours(f"SET LOCAL search_path TO {address.schema}"))
+            connection.execute(trusted_sql(f"CREATE SCHEMA {address.schema}"))
+        connection.execute(trusted_sql(f"SET LOCAL search_path TO {address.schema}"))
     if not has_tables(address.name, versions_at(connection, address, prefix)):
-        connection.execute(ours(";\n".join(schema_statements("postgresql", prefix))))
+        connection.execute(trusted_sql(";\n".join(schema_statements("postgresql", prefix))))
 
 
 # Repair of sequences that lag behind their tables. Logical replication copies rows but not sequences. After a

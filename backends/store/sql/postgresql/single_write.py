@@ -122,10 +122,10 @@ def is_plain(job: NewJob) -> bool:
             and split_id(job.id) is None)
 
 
-def is_refused(job: NewJob, aging_ms: int | None, max_depth: int | None, order: str | None) -> bool:
+def is_refused(job: NewJob, aging_ms: int | None, max_depth: int | None, rule: str | None) -> bool:
     """Return whether the statement would write nothing to a queue with these settings."""
     return (max_depth is not None or (aging_ms is not None and job.priority != 0)
-            or (order is not None and may_dispatch((job,))))
+            or (rule is not None and may_dispatch((job,))))
 
 
 def topic_of(job: NewJob) -> str:
@@ -149,11 +149,11 @@ def call_for(job: NewJob, store_id: str, aging_s: float, most: int | None, now_m
     """
     row = cast("SingleRow", single_row(shared_of(job), aging_s))
     ready = row.state is JobState.READY
-    by_order = channel is None and may_dispatch((job,))
-    usual = "producer.push_single_ready" if by_order else "producer.push_single_waiting"
+    is_direct = channel is None and may_dispatch((job,))
+    usual = "producer.push_single_ready" if is_direct else "producer.push_single_waiting"
     return usual if most is None and channel is None else "producer.push_single", (
         job.queue, job.name, job.priority, row.due_ms or 0, row.options, job.id, job.body, int(not ready), int(ready),
-        store_id, SCHEMA_VERSION, row.list_name, row.position, most, job.key_spec, now_ms, int(by_order), channel,
+        store_id, SCHEMA_VERSION, row.list_name, row.position, most, job.key_spec, now_ms, int(is_direct), channel,
         None if channel is None else f":{topic_of(job)}")
 
 

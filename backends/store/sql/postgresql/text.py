@@ -44,6 +44,6 @@ def read_unchecked(raw: psycopg.Connection[Any]) -> None:
         raw.adapters.register_loader(kind, _BinaryTextLoader)
 
 
-def ours(statement: str) -> LiteralString:
+def trusted_sql(statement: str) -> LiteralString:
     """Mark SQL as a trusted literal. It must come from the .sql files or from validated names."""
     return cast("LiteralString", statement)  # type: ignore[redundant-cast]  # redundant for mypy, but not for pyright

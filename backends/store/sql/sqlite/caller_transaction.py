@@ -91,7 +91,7 @@ def visit(given: object, path: str, claim: str, busy_s: float) -> Generator[Call
         caller = CallerConnection(raw)
         caller.run("SAVEPOINT callboard_push")
         try:
-            _take_turn(caller, path, claim, busy_s)
+            _take_write_lock(caller, path, claim, busy_s)
             yield caller
         except BaseException:
             caller.run("ROLLBACK TO callboard_push")
@@ -102,7 +102,7 @@ def visit(given: object, path: str, claim: str, busy_s: float) -> Generator[Call
         raise translate(error, path) from error
 
 
-def _take_turn(caller: CallerConnection, path: str, claim: str, busy_s: float) -> None:
+def _take_write_lock(caller: CallerConnection, path: str, claim: str, busy_s: float) -> None:
     """Take the write lock before any read. A transaction that has read can't write after another one commits."""
     def write() -> None:
         try:
