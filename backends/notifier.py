@@ -10,7 +10,7 @@ import logging
 import threading
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import renew_in_children
 from callboard.backends.threads import join_thread, started
@@ -152,7 +152,9 @@ class Notifier(Listeners):
             self.call(*topics)
 
 
-class SubscriptionHandle(NamedTuple):
-    """A `callboard.core.ports.Subscription`, made of the idempotent function that ends it."""
+class SubscriptionHandle:
+    """A `callboard.core.ports.Subscription`."""
 
-    close: Callable[[], None]
+    def __init__(self, close: Callable[[], None]) -> None:
+        """Take the idempotent function that ends the subscription."""
+        self.close = close

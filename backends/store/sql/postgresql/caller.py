@@ -1,4 +1,4 @@
-"""The base of sync and async caller connections. Statements run immediately, and nothing runs after the commit."""
+"""The base of sync and async caller connections."""
 
 from __future__ import annotations
 
