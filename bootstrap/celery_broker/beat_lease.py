@@ -111,4 +111,4 @@ class _Candidate:
     def _log_output(self, output: IO[bytes]) -> None:
         with output:
             while line := output.readline(_LINE_MAX_BYTES):
-                self._emit("child.beat_output", list_name=line.decode(errors="replace").rstrip())
+                self._emit("child.beat_output", line=line.decode(errors="replace").rstrip())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 
 import pytest
 from kit import ROOT
@@ -10,12 +11,13 @@ from kit import ROOT
 from callboard.core.events import EVENTS, LEFT_OUT, level_of, without_words
 
 FOLDERS = ("actors", "bootstrap", "backends")
+COMMON_FIELDS = ("epoch", "job", "token", "queue")
 PREFIXES = tuple(sorted({name.partition(".")[0] + "." for name in EVENTS}))
 
 
 @pytest.fixture(scope="module")
 def code():
-    """(path, node) of all constants and calls, parsed once for both tests and let go after them."""
+    """(path, node) of all constants and calls, parsed once for all tests and let go after them."""
     return [(path, node) for folder in FOLDERS for path in (ROOT / folder).rglob("*.py")
             for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.Constant | ast.Call)]
 
@@ -40,6 +42,14 @@ def test_every_event_that_is_emitted_stands_in_the_catalogue(code):
 
 def test_every_event_of_the_catalogue_is_emitted_somewhere(code):
     assert set(EVENTS) <= strings_in(code)
+
+
+def test_the_catalogue_names_each_field_that_is_emitted_by_keyword(code):
+    emitted = {(argument.value, keyword.arg) for _, node in code if isinstance(node, ast.Call)
+               for argument in node.args[:2] if isinstance(argument, ast.Constant) and argument.value in EVENTS
+               for keyword in node.keywords if keyword.arg not in (None, *COMMON_FIELDS)}
+    assert ("node.beat_started", "pid") in emitted
+    assert not {(event, field) for event, field in emitted if not re.search(rf"\b{field}\b", EVENTS[event].meaning)}
 
 
 def test_an_event_has_a_level_and_a_meaning():
