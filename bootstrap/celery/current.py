@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextvars
 import weakref
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
@@ -65,8 +64,7 @@ def get_current_app() -> Any:
 
 current_app: Any = Proxy(get_current_app)
 
-_running: contextvars.ContextVar[tuple[tuple[Any, Context], ...]] = contextvars.ContextVar("callboard_celery",
-                                                                                           default=())
+_running: ContextVar[tuple[tuple[Any, Context], ...]] = ContextVar("callboard_celery", default=())
 
 
 def push_request(task: Any, request: Context) -> None:

@@ -57,12 +57,6 @@ CALL_OPTIONS: Final = {option.name: option for option in (
         "exchange_type", "declare", "timeout", "confirm_timeout")),
     Setting("exchange", "refused", "there is no broker, and so no exchange: name a queue"),
 )}
-NOT_OF_RUNS: Final = {
-    "backend": "there is no result backend: ask AsyncResult(id), or callboard.connect().job(id)",
-}
-"""Unsupported attributes of a task's `self`, with their remedies."""
-REFUSED_CALLS: Final = {"celery.schedules.solar": "give crontab() a time of day"}
-"""Names that can be imported but not called, with their remedies."""
 
 
 def check_options(options: Mapping[str, Any]) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import math
 import time
 import weakref
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.executors.runs.django_db import configured_database
 from callboard.connections import default_queue
+from callboard.core.celery_broker.names import digest
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import InvalidArgument, StoreUnavailable
 from callboard.core.job import Job
@@ -66,7 +66,7 @@ def rate_key(task: Any) -> RateKey | None:
         return None
     name = f"rate:{rate * 60:g}/m:{task.name}"
     if len(name) > KEY_MAX:
-        name = f"{name[:KEY_MAX - 17]}:{hashlib.sha256(name.encode()).hexdigest()[:16]}"
+        name = f"{name[:KEY_MAX - 17]}:{digest(name)}"
     jobs = math.ceil(rate * _PERIOD_S)
     return RateKey(name, KeyLimit(None, jobs, jobs / rate))
 

@@ -16,7 +16,7 @@ from callboard.celery.exceptions import Ignore, TaskError, TaskRevokedError, Wor
 from callboard.celery.values import original
 from callboard.core.checks import name_of
 from callboard.core.errors import InvalidArgument, ResultLost, RetryLater, TimeLimitExceeded
-from callboard.core.storage.ids import FLOW_NAME, MEMBER, SINGLE, id_in_step
+from callboard.core.storage.ids import FLOW_NAME, MEMBER
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
 
@@ -108,10 +108,8 @@ def _of_flow(queue: Queue, view: JobView) -> Meta:
         return Meta(states.PENDING, None, None, view)
     plan = None if (row := queue.store.flow(view.id)) is None else plan_of(row)
     for step in () if plan is None else plan.steps:
-        for position, at in enumerate(step.jobs):
-            if at == At.FAILED:
-                job_id = id_in_step(f"{view.id}{MEMBER}{step.name}", position if step.many else SINGLE)
-                return meta_of(queue, job_id, tracks_start=False)
+        for position in step.positions(At.FAILED):
+            return meta_of(queue, step.job_id(view.id, position), tracks_start=False)
     return Meta(states.REVOKED, TaskRevokedError(view.error or "revoked"), None, view)
 
 
@@ -155,13 +153,10 @@ def exception_of(kind: str, message: str, traceback: str = "") -> BaseException:
         shown = {one for one in known if f"{one.__module__}.{one.__qualname__}" in traceback}
         found = next(iter(shown or known), None) if len(shown or known) == 1 else None
     if found is not None:
-        try:
+        with suppress(Exception):  # the class is the user's, and may want more than a text
             error: BaseException = found.__new__(found, message)
             error.args = (_key(message) if issubclass(found, KeyError) else message,)
             str(error)
-        except Exception:  # noqa: BLE001 - the class is the user's, and wants more than a text
-            found = None
-        else:
             return error
     return named(kind)(message)
 

@@ -130,15 +130,12 @@ class _Own:
     def jobs(self, flow_id: str, queue: str, given: Mapping[str, Any]) -> list[NewJob]:
         """Build the records to write. Tasks that name no queue go to the default queue, as always."""
         del queue
-        self._flow = self._written(flow_id)
-        return self._flow.workflow.jobs(flow_id, DEFAULT_QUEUE, {**self._flow.options, **given})
-
-    def _written(self, flow_id: str) -> Flow:
         flow = Flow(self._app, flow_id, "replacement", self._options.get("task_id") or flow_id, self._more)
         steps = flow.add(self._sig, None, ((), {}), self._options).steps
         if isinstance(steps, list):  # a workflow's result is that of one step
             flow.workflow.add("all-results", Gathered(results=_results(steps)), queue=flow.queue)
-        return flow
+        self._flow = flow
+        return flow.workflow.jobs(flow_id, DEFAULT_QUEUE, {**flow.options, **given})
 
     def pushed(self) -> None:
         """Call `Flow.pushed` if this run pushed the workflow."""

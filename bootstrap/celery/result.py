@@ -16,14 +16,11 @@ from callboard.celery.custom_states import set_state_of
 from callboard.celery.exceptions import IncompleteStream, Unsupported
 from callboard.celery.exceptions import TimeoutError as TaskTimeout
 from callboard.celery.lookup import await_end, job_of, state_of_task
-from callboard.celery.queue_names import theirs
 from callboard.celery.remote import IGNORED, Meta, exception_of, meta_of
 from callboard.celery.result_meta import CHILDREN, GROUP, drop, load, save
-from callboard.celery.routes import DEFAULT
+from callboard.celery.routes import celery_name
 from callboard.celery.values import original
-from callboard.config.local_defaults import cluster_beside
 from callboard.connections import default_queue
-from callboard.control.commands import AdminCommands, broadcasts_to
 from callboard.core.errors import (
     CodecError,
     JobFailed,
@@ -34,7 +31,6 @@ from callboard.core.errors import (
     ResultTimeout,
 )
 from callboard.core.job import current_job
-from callboard.core.messages import CancelJob, ForgetFailed
 from callboard.core.storage.ids import flow_of
 from callboard.reads.results import deadline_of, returned_by, with_retries
 
@@ -43,7 +39,6 @@ if TYPE_CHECKING:
     from datetime import datetime
 
     from callboard.celery.context import Context
-    from callboard.queue import Queue
 
 __all__ = ["AsyncResult", "EagerResult", "GroupResult", "ResultSet", "allow_join_result", "result_from_tuple"]
 
@@ -228,8 +223,7 @@ class AsyncResult:
     def queue(self) -> str | None:
         """The task's queue."""
         found: str | None = self._view("queue")
-        usual = found == "default" and self.app.conf.task_default_queue == DEFAULT
-        return DEFAULT if usual else found and theirs(found)
+        return found and celery_name(found, self.app.conf.task_default_queue)
 
     @property
     def worker(self) -> str | None:
@@ -301,7 +295,7 @@ class AsyncResult:
         job_id = job_of(queue, self.id)
         with contextlib.suppress(NotFound):
             if terminate or queue.job(job_id).state != "running":
-                _commands(queue).give(CancelJob(job_id))
+                queue.cancel(job_id)
 
     def forget(self) -> None:
         """Delete a failed task. A successful one shows as PENDING from now on, until its result expires."""
@@ -311,7 +305,7 @@ class AsyncResult:
         with contextlib.suppress(NotFound):
             state = queue.job(job_id).state
             if state == "failed":
-                _commands(queue).give(ForgetFailed((job_id,)))
+                queue.failed.forget(job_id)
             elif state == "completed":
                 set_state_of(job_id, states.PENDING, None)
 
@@ -355,10 +349,6 @@ def _quoted(task_id: str) -> str:
     return '"' + task_id.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
-def _commands(queue: Queue) -> AdminCommands:
-    return AdminCommands(lambda: queue.store, lambda: broadcasts_to(cluster_beside(queue.url, None), queue.url))
-
-
 def failure_of(failed: JobFailed) -> BaseException:
     """Return the exception of a failed job's task or, for a workflow, of its first failed task."""
     found = meta_of(default_queue(), str(failed.job), tracks_start=False).result
@@ -373,10 +363,6 @@ class EagerResult(AsyncResult):
         """Keep the task's outcome."""
         super().__init__(id, task_name=name)
         self._meta = Meta(state, ret_value, traceback)
-
-    def _read_meta(self) -> Meta:
-        assert self._meta is not None  # noqa: S101 - set above
-        return self._meta
 
     def ready(self) -> bool:
         """Return True: the task has already run."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
 from functools import cache, partial
@@ -10,7 +11,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from callboard.celery.exceptions import ImproperlyConfigured, Unsupported
-from callboard.celery.queue_names import ours
+from callboard.core.celery_broker.names import escape, unescape
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -114,13 +115,23 @@ def queue_of(options: Mapping[str, Any], default: str, queues: Any = None) -> st
         if not queue:
             raise Unsupported(f"exchange={options['exchange']!r} leads to none of task_queues: name a queue")
     name = _name(queue or default)
-    return None if name == DEFAULT else ours(name)
+    return None if name == DEFAULT else escaped(name)
+
+
+def escaped(queue: str) -> str:
+    """Escape each byte that callboard's queue names can't contain: `High Priority` becomes `High_+20Priority`."""
+    return escape(queue, sys.maxsize)
+
+
+def celery_name(queue: str, default: str = DEFAULT) -> str:
+    """Return the project's own name for a queue. `default` is its `task_default_queue`."""
+    return DEFAULT if queue == "default" and default == DEFAULT else unescape(queue)
 
 
 def served(default: str, queues: Any) -> list[str]:
     """Return a node's default queues: callboard's default queue, and those of a Celery worker without -Q."""
     names = [binding.queue for binding in _bindings(queues)] or [_name(default)]
-    return list(dict.fromkeys(["default", *(ours(name) for name in names if name != DEFAULT)]))
+    return list(dict.fromkeys(["default", *(escaped(name) for name in names if name != DEFAULT)]))
 
 
 class _Binding(NamedTuple):

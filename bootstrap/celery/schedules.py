@@ -8,7 +8,6 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.celery.exceptions import NotKept, Unsupported
-from callboard.celery.options import REFUSED_CALLS
 from callboard.core.errors import InvalidSchedule
 
 if TYPE_CHECKING:
@@ -149,7 +148,7 @@ class solar:  # noqa: N801 - Celery's name
 
     def __init__(self, *_: Any, **__: Any) -> None:
         """Raise Unsupported."""
-        raise Unsupported(f"solar() schedules are not supported: {REFUSED_CALLS['celery.schedules.solar']}")
+        raise Unsupported("solar() schedules are not supported: give crontab() a time of day")
 
 
 def maybe_schedule(when: Any, *_: Any, **__: Any) -> Any:

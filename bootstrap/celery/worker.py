@@ -9,6 +9,7 @@ import sys
 from contextlib import ExitStack
 from contextvars import ContextVar
 from importlib import import_module
+from importlib.util import find_spec
 from typing import Any, Final, cast
 
 from callboard import sentry
@@ -82,17 +83,9 @@ def load_apps() -> None:
 
 def set_up_django() -> None:
     """Set up Django and import its URLs if DJANGO_SETTINGS_MODULE is set, as Celery does."""
-    if os.environ.get("DJANGO_SETTINGS_MODULE") and _has_django():
+    if os.environ.get("DJANGO_SETTINGS_MODULE") and find_spec("django"):
         import_module("django").setup()
         import_django_urls()  # the node reports a failure
-
-
-def _has_django() -> bool:
-    try:
-        import_module("django")
-    except ImportError:
-        return False
-    return True
 
 
 @on_node_start

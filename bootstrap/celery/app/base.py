@@ -258,7 +258,7 @@ class Celery:
 
     def gen_task_name(self, name: str, module: str) -> str:
         """Return a task name such as `proj.tasks.add`. For a script, `main` or the file's name is the prefix."""
-        if module == "__main__" or module.startswith(SCRIPT_NAME):
+        if _is_script(module):
             module = self.main or Path(getattr(sys.modules.get(module), "__file__", None) or "main").stem
         return f"{module}.{name}"
 

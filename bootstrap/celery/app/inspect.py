@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from callboard.celery.app.missing import NotThere
 from callboard.celery.canvas import listed
-from callboard.celery.queue_names import theirs
-from callboard.celery.routes import DEFAULT
+from callboard.celery.routes import celery_name
 from callboard.celery.values import original
 from callboard.config.local_defaults import cluster_beside
 from callboard.connections import default_queue
@@ -58,7 +57,7 @@ class Inspect:
 
     def active_queues(self) -> Answers:
         """Return the queues that each node serves."""
-        return self._each(lambda node: [{"name": _celerys(queue), "routing_key": _celerys(queue)}
+        return self._each(lambda node: [{"name": celery_name(queue), "routing_key": celery_name(queue)}
                                         for queue in _queues(node)])
 
     def stats(self) -> Answers:
@@ -93,10 +92,6 @@ def _queues(node: SessionView) -> list[str]:
     return [share.queue for pool in node.pools for share in pool.report.queues]
 
 
-def _celerys(queue: str) -> str:
-    return DEFAULT if queue == "default" else theirs(queue)
-
-
 def _jobs(state: str) -> Iterator[JobView]:
     page = default_queue().jobs(state=state, limit=1_000)
     yield from page
@@ -112,7 +107,7 @@ def _request(job: JobView, *, safe: bool) -> dict[str, Any]:
         "id": job.id, "name": job.name, "type": job.name, "hostname": job.node, "acknowledged": False,
         "args": None if safe else _shown(args), "kwargs": None if safe else _shown(kwargs),
         "time_start": job.started_at.timestamp() if job.started_at and job.state == "running" else None,
-        "delivery_info": {"exchange": "", "routing_key": _celerys(job.queue), "priority": job.priority,
+        "delivery_info": {"exchange": "", "routing_key": celery_name(job.queue), "priority": job.priority,
                           "redelivered": job.losses > 0},
     }
 

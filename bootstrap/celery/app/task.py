@@ -36,7 +36,7 @@ from callboard.celery.exceptions import (
     Retry,
     Unsupported,
 )
-from callboard.celery.options import NOT_OF_RUNS, check_call, check_options
+from callboard.celery.options import check_call, check_options
 from callboard.celery.publish import family, publish
 from callboard.celery.result import AsyncResult, EagerResult
 from callboard.celery.settings import RUNS_AGAIN
@@ -508,7 +508,8 @@ class Task:
     @property
     def backend(self) -> NoReturn:
         """Unsupported, since there is no result backend. Reading it raises `Unsupported`."""
-        raise Unsupported(f"self.backend is not supported: {NOT_OF_RUNS['backend']}")
+        raise Unsupported("self.backend is not supported: there is no result backend: ask AsyncResult(id), or "
+                          "callboard.connect().job(id)")
 
     @property
     def __name__(self) -> str:  # pyright: ignore[reportIncompatibleVariableOverride]
@@ -563,8 +564,8 @@ def _changed(run: Any, request: Context, args: Any, kwargs: Any) -> dict[str, An
     if (args is None) == (kwargs is None):
         return {} if args is None else {"args": args, "kwargs": kwargs}
     positional = [one.name if one.kind is one.POSITIONAL_OR_KEYWORD else None
-              for one in inspect.signature(run).parameters.values()
-              if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
+                  for one in inspect.signature(run).parameters.values()
+                  if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
     if args is not None:
         return {"args": args, "kwargs": {name: one for name, one in request.kwargs.items()
                                          if name not in positional[:len(args)]}}

@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from callboard.celery.check.findings import Finding
-from callboard.celery.queue_names import ours
+from callboard.celery.routes import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -108,7 +108,7 @@ def _parsed(words: Sequence[str]) -> tuple[str, dict[str, str]]:
 def _node(flags: dict[str, str], is_module: IsModule) -> Iterator[str]:
     yield f"callboard node --app {_module(flags.get('--app') or 'MODULE', is_module)}"
     named = [one for one in (flags.get("--queues") or "celery").split(",") if one]
-    queues = ["default" if one == "celery" else one if {*"${"} & {*one} else ours(one) for one in named]  # a variable
+    queues = ["default" if one == "celery" else one if {*"${"} & {*one} else escaped(one) for one in named]  # $VARIABLE
     pool = flags.get("--pool")
     slots = flags.get("--concurrency") or flags.get("--autoscale", "").partition(",")[0]
     if pool == "solo" or slots or queues != ["default"]:

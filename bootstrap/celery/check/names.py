@@ -200,7 +200,7 @@ class Names:
             bases = [self.object_of(base) for base in self.bases(scope)]
             made = [base for base in bases if isinstance(base, Made)]
             if not made:
-                return Code(scope, is_object=True)
+                return made_by
             is_open = len(made) < len(bases) or "__getattr__" in scope.names or any(one.is_open for one in made)
             spans = (span_of(scope.node, scope), *(span for one in made for span in one.spans))
             return Made(made[0].kind, is_open=is_open, spans=spans)

@@ -68,7 +68,6 @@ class Code:
     """A function or class of the project, by the scope that it opens; or an object of that class."""
 
     scope: Scope
-    is_object: bool = False
 
 
 Thing = Named | Made | Method | Maker | Package | Code | None
