@@ -47,17 +47,12 @@ class JobAdmin(StoreAdmin):
             re_path(r"^board/(?P<_page>.+)$", board),
         ]
 
-    def has_add_permission(self, request: Any) -> bool:
-        """Deny adding: only programs push jobs."""
-        del request
-        return False
-
     def has_change_permission(self, request: Any, obj: Any = None) -> bool:
-        """Deny changes: users with that permission make them on the dashboard."""
+        """Deny changes: only programs push jobs, and users with that permission act on the dashboard."""
         del request, obj
         return False
 
-    has_delete_permission = has_change_permission
+    has_add_permission = has_delete_permission = has_change_permission
 
     def changelist_view(self, request: Any, extra_context: Any = None) -> Any:
         """List the newest jobs, filtered by state, queue and name."""

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from django.conf import settings
@@ -92,14 +93,11 @@ def _named() -> str:
 
 
 def _alias_of(url: str) -> str | None:
-    return next((alias for alias in connections.settings if _is_in(alias, url)), None)
-
-
-def _is_in(alias: str, url: str) -> bool:
-    try:
-        return canonical_url(address_of(alias)) == url.replace("mariadb://", "mysql://", 1)  # synonyms
-    except UsageError:
-        return False
+    for alias in connections.settings:
+        with suppress(UsageError):  # that database can't hold a store
+            if canonical_url(address_of(alias)) == url.replace("mariadb://", "mysql://", 1):  # synonyms
+                return str(alias)
+    return None
 
 
 def in_tests() -> bool:

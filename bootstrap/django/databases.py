@@ -19,7 +19,7 @@ from callboard.config.addresses import canonical_url
 from callboard.core.errors import UsageError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator
+    from collections.abc import Collection, Iterator
 
 _LOG: Final = logging.getLogger("callboard.django.mysql_settings")
 _ALIASES: Final = {"passwd": "password", "db": "database", "unix_socket": "socket", "skip_ssl": "ssl_disabled",
@@ -148,11 +148,11 @@ def _option_name(text: str) -> str:
 def address_of(alias: str) -> str:
     """Return the store address for a Django database. Raises UsageError if it can't hold a store."""
     connection = connections[alias]
-    address = _ADDRESSES.get(connection.vendor)
+    address = {"sqlite": _sqlite, "postgresql": _postgresql, "mysql": _mysql}.get(connection.vendor)
     if address is None:
         raise UsageError(f"the database {alias!r} is on {connection.display_name}, which can't hold jobs: name another "
                          'store in settings.py, such as CALLBOARD = {"STORE": "redis://..."}')
-    if in_memory(connection):
+    if connection.vendor == "sqlite" and connection.is_in_memory_db():
         raise UsageError(f"the database {alias!r} is in memory, where no node finds its jobs: name a file, "
                          "or another store")
     try:
@@ -160,11 +160,6 @@ def address_of(alias: str) -> str:
     except UsageError as error:
         raise UsageError(f'callboard can\'t connect as DATABASES["{alias}"] says: {error.message}. Change that, or '
                          'give the store its own address in CALLBOARD["STORE"]') from error
-
-
-def in_memory(connection: Any) -> bool:
-    """Return True for an in-memory SQLite database, which no other connection can share."""
-    return connection.vendor == "sqlite" and bool(connection.is_in_memory_db())
 
 
 def _sqlite(connection: Any) -> str:
@@ -188,7 +183,7 @@ def _postgresql(connection: Any) -> str:
     if role := connection.settings_dict["OPTIONS"].get("assume_role"):
         escaped = re.sub(r"[\s\\]", r"\\\g<0>", role)
         given["options"] = f"{given.get('options', '')} -c role={escaped}".strip()
-    return _url("postgresql", given, "dbname", "password")
+    return _url("postgresql", given, "dbname")
 
 
 def _mysql(connection: Any) -> str:
@@ -204,7 +199,7 @@ def _mysql(connection: Any) -> str:
     # An address in CALLBOARD["STORE"] is compared with this one as text, so the order is fixed.
     options = {name: options[name] for name in ("socket", "ssl_mode", *sorted(options)) if name in options}
     parse_options(list(options.items()), "MySQL")  # so that `manage.py check` reports a refusal
-    return _url("mysql", parts | options, "database", "password")
+    return _url("mysql", parts | options, "database")
 
 
 def _refuse_security(unused: Mapping[str, Any]) -> None:
@@ -218,11 +213,11 @@ def _check_init_command(options: Mapping[str, Any]) -> None:
         raise UsageError(f"its connections don't run the {found[0]} of init_command")
 
 
-def _url(scheme: str, given: Mapping[str, Any], database: str, password: str) -> str:
+def _url(scheme: str, given: Mapping[str, Any], database: str) -> str:
     """Assemble an address. A host that is a socket folder or a list goes into the query string."""
     left = {name: str(value) for name, value in given.items()}
     login = quote(left.pop("user", ""), safe="")
-    if secret := left.pop(password, ""):
+    if secret := left.pop("password", ""):
         login += f":{quote(secret, safe='')}"
     place = f"{login}@" if login else ""
     host = left.get("host", "")
@@ -232,8 +227,3 @@ def _url(scheme: str, given: Mapping[str, Any], database: str, password: str) ->
         del left["host"]
     address = f"{scheme}://{place}/{quote(left.pop(database, ''), safe='')}"
     return f"{address}?{urlencode(left, quote_via=quote)}" if left else address
-
-
-_ADDRESSES: Final[dict[str, Callable[[Any], str]]] = {
-    "sqlite": _sqlite, "postgresql": _postgresql, "mysql": _mysql}
-"""Address builders by Django's vendor name."""

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from asgiref.sync import sync_to_async
@@ -26,36 +26,11 @@ if TYPE_CHECKING:
 
     from callboard.core.definitions.definition import BoundJob
     from callboard.core.job import Job
-    from callboard.core.ports import JobStore
     from callboard.core.records import NewJob
     from callboard.pushes.job_template import JobsTogether
 
 _AFTER_COMMIT: Final = object()
 """A sentinel connection: defer the push, since the open transaction is not on the store's database."""
-
-
-class Transactions:
-    """The transactions that are open in the calling thread, as one store sees them."""
-
-    def __init__(self, store: JobStore) -> None:
-        """Keep the store. Databases are probed at the first push."""
-        self._store = store
-        self._joins: dict[tuple[str, str], bool] = {}
-
-    def to_join(self) -> Any:
-        """Return the Django connection that is in a transaction on the store's database, or None."""
-        return next((one for one in _open() if self._is_ours(one)), None)
-
-    def _is_ours(self, connection: Any) -> bool:
-        """Return True if the connection leads to the store's tables. Probed once per database."""
-        key = connection.alias, str(connection.settings_dict["NAME"])
-        if key not in self._joins:
-            push: Any = getattr(self._store, "push_within", None)
-            try:
-                self._joins[key] = push is not None and push((), connection) is not None
-            except InvalidArgument:  # another database, or another driver
-                self._joins[key] = False
-        return self._joins[key]
 
 
 def after_commit(action: Callable[[], object]) -> None:
@@ -76,11 +51,6 @@ def after_commit(action: Callable[[], object]) -> None:
         transaction.on_commit(partial(committed, alias), using=alias)
 
 
-def any_open() -> bool:
-    """Return True if the calling thread is in a transaction."""
-    return bool(_open())
-
-
 def of_a_push() -> list[Any]:
     """Return the connections whose rollback would undo a push made now: the store's, else all in a transaction."""
     found = _open()
@@ -98,15 +68,15 @@ class DjangoQueue(Queue):
     A deferred push still validates its arguments and returns the job's id at once.
     """
 
-    def __init__(self, plain: Queue, transactions: Transactions | None = None, *, whole: bool = True) -> None:
-        """Wrap `plain`, a queue from `callboard.connect`."""
+    def __init__(self, plain: Queue, joins: dict[tuple[str, str], bool] | None = None, *, whole: bool = True) -> None:
+        """Wrap `plain`, a queue from `callboard.connect`. `joins` is the cache of `_can_join`, which views share."""
         super().__init__(plain.store, plain.url, plain.name, whole=whole)
         self._forget, self._order = plain._forget, plain._order  # noqa: SLF001 - of its own base class
-        self._transactions = transactions or Transactions(plain.store)
+        self._joins = {} if joins is None else joins
 
     def named(self, name: str) -> DjangoQueue:
         """See Queue."""
-        return DjangoQueue(super().named(name), self._transactions, whole=False)
+        return DjangoQueue(super().named(name), self._joins, whole=False)
 
     def push(self, job: Job | BoundJob | JobsTogether, *, connection: object = None, **options: Any) -> str:
         """See Queue."""
@@ -118,9 +88,20 @@ class DjangoQueue(Queue):
         return super().push_many(jobs, ids=ids, connection=self._within(connection), **options)
 
     def _within(self, given: object) -> object:
-        if given is not None or not any_open():
+        if given is not None or not (in_transaction := _open()):
             return given
-        return self._transactions.to_join() or _AFTER_COMMIT
+        return next(filter(self._can_join, in_transaction), _AFTER_COMMIT)
+
+    def _can_join(self, connection: Any) -> bool:
+        """Return True if the connection leads to the store's tables. Probed once per database."""
+        key = connection.alias, str(connection.settings_dict["NAME"])
+        if key not in self._joins:
+            push: Any = getattr(self.store, "push_within", None)
+            try:
+                self._joins[key] = push is not None and push((), connection) is not None
+            except InvalidArgument:  # another database, or another driver
+                self._joins[key] = False
+        return self._joins[key]
 
     def _write(self, jobs: Sequence[NewJob], connection: object = None) -> tuple[str, ...]:
         if connection is not _AFTER_COMMIT:
@@ -155,22 +136,17 @@ async def _in_transaction() -> bool:
     Other pushes use callboard's threads. Many tasks may share Django's one thread, and a hanging store would block
     their database access.
     """
-    return bool(hooks.around_push) or await sync_to_async(any_open)()
+    return bool(hooks.around_push or await sync_to_async(_open)())
 
 
-_made: dict[int, DjangoQueue] = {}
+_wrapped: Final = lru_cache(maxsize=1)(DjangoQueue)
 
 
 def default_queue() -> Queue:
     """Return the queue of the configured store or, in a job, of that job's store. Raises as `connect`."""
     if conf.in_tests():
         return _of_tests()
-    plain = connect(node_store() or _address())
-    known = _made.get(id(plain))
-    if known is None or known.store is not plain.store:
-        _made.clear()
-        known = _made[id(plain)] = DjangoQueue(plain)
-    return known
+    return _wrapped(connect(node_store() or _address()))
 
 
 def default_address() -> str:
