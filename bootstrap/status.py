@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import dataclasses
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.definitions.signature_compat import A_FUNCTION, in_words
@@ -247,7 +246,7 @@ class Status:
 
     def to_dict(self) -> dict[str, Any]:
         """Return the status as plain data, for JSON."""
-        return dataclasses.asdict(self)
+        return asdict(self)
 
 
 def status_of(  # noqa: PLR0913 - one for each read
@@ -325,13 +324,9 @@ def _ahead(rows: Sequence[JobRecord], replies: Mapping[str, NodeStatus]) -> dict
 def _unknown(group: UnroutableGroup, unroutable: UnroutableJobs, sessions: Sequence[SessionView]) -> UnknownView:
     serving = [view for view in sessions if serves(view, group.queue)]
     nodes = sorted(view.info.node for view in serving if takes(unroutable, view.session, group))
+    reason = "" if nodes else missing(unroutable, serving, group)
     return UnknownView(group.name, group.queue, group.jobs, tuple(nodes),
-                       "" if nodes else _missing(unroutable, serving, group))
-
-
-def _missing(unroutable: UnroutableJobs, serving: Sequence[SessionView], group: UnroutableGroup) -> str:
-    found = missing(unroutable, serving, group)
-    return f"{A_FUNCTION}{in_words(group.need)}" if found == "unfit" else found
+                       f"{A_FUNCTION}{in_words(group.need)}" if reason == "unfit" else reason)
 
 
 def _node(view: SessionView, fence: FenceView, replies: NodeStatus | None) -> NodeView:

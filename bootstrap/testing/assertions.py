@@ -114,7 +114,7 @@ def pushed(queue: Queue, job: JobLike | None = None, /, **args: Any) -> list[Pus
     """
     if job is None:
         return [one for one in _all(queue) if args.items() <= one.arguments.items()]
-    return _matching(_all(queue), _wanted(job, args))
+    return list(filter(_wanted(job, args).fits, _all(queue)))
 
 
 def assert_pushed(queue: Queue, job: JobLike, /, count: int | None = None, **args: Any) -> list[PushedJob]:
@@ -143,7 +143,7 @@ def assert_pushed(queue: Queue, job: JobLike, /, count: int | None = None, **arg
     """
     wanted = _wanted(job, args)
     everything = _all(queue)
-    found = _matching(everything, wanted)
+    found = list(filter(wanted.fits, everything))
     if (count is None and found) or len(found) == count:
         return found
     times = "" if count is None else f" {count} times, but {len(found)} times"
@@ -165,7 +165,7 @@ def assert_not_pushed(queue: Queue, job: JobLike, /, **args: Any) -> None:
     """
     wanted = _wanted(job, args)
     everything = _all(queue)
-    found = _matching(everything, wanted)
+    found = list(filter(wanted.fits, everything))
     if found:
         raise AssertionError(f"{wanted} was pushed {len(found)} times; {_what_was(everything, found)}")
 
@@ -227,10 +227,6 @@ def _pushed(job: NewJob, unique: str | None) -> PushedJob:
     return PushedJob(job.id, job.name, job.queue, arguments, headers, job.delay_s, job.priority, unique,
                      job.max_attempts, job.timeout_s, tags, job.at_most_once, job.expires_s,
                      *tenant_and_keys(job.key_spec), serial_key(job.key_spec), dict(spec_of(job.key_spec or b"").costs))
-
-
-def _matching(everything: list[PushedJob], wanted: _Wanted) -> list[PushedJob]:
-    return [job for job in everything if wanted.fits(job)]
 
 
 def _with_defaults(definition: JobDefinition, arguments: Mapping[str, Any]) -> dict[str, Any]:

@@ -87,7 +87,8 @@ class FakeClock:
         target_s = self._passed_s + seconds(by, "advance")
         while (next_s := self._next_work_s()) is not None and next_s - self._started_s <= target_s:
             self._passed_s = max(self._passed_s, next_s - self._started_s)
-            self._run_due()
+            for watcher in tuple(self._watchers):
+                watcher.look()
         self._passed_s = max(self._passed_s, target_s)
 
     def watch(self, watcher: Watcher) -> Callable[[], None]:
@@ -105,10 +106,6 @@ class FakeClock:
     def _next_work_s(self) -> float | None:
         check_times = [due_s for watcher in self._watchers if (due_s := watcher.next_look_s()) is not None]
         return min(check_times, default=None)
-
-    def _run_due(self) -> None:
-        for watcher in tuple(self._watchers):
-            watcher.look()
 
     def __repr__(self) -> str:
         """Return a representation with the current time."""

@@ -25,7 +25,7 @@ from .snapshots import RowSnapshot, seen, touched
 from .workflow_checks import FlowChecks
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from callboard.backends.store.memory import MemoryStore
     from callboard.core.records import Plan, SessionView, Term
@@ -364,9 +364,18 @@ def _pushed(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _about: A
     return not new.limited and not others and _kept(new, new._replace(attempts=0, losses=0, doubts=0))
 
 
-def _promoted(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
-    change = {(S.DELAYED, S.READY), (S.WAITING, S.CANCELLED)}  # the latter: a workflow's deadline
-    return old is not None and (old.state, new.state) in change and _kept(old, new)
+def _moves(*allowed: tuple[JobState, JobState]) -> Callable[..., bool]:
+    """Return the rule of an operation that makes one of these changes of state, and charges nothing."""
+    def rule(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
+        return old is not None and (old.state, new.state) in allowed and _kept(old, new)
+
+    return rule
+
+
+_promoted = _moves((S.DELAYED, S.READY), (S.WAITING, S.CANCELLED))  # the latter: a workflow's deadline
+_cancelled = _moves(*((state, S.CANCELLED) for state in (S.WAITING, S.DELAYED, S.READY, S.ASSIGNED)))
+_woken = _moves((S.DELAYED, S.READY))
+_withdrawn = _moves((S.ASSIGNED, S.READY))
 
 
 def _advanced(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: Any, newest: Token,
@@ -483,20 +492,6 @@ def _released(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: 
     lands = S.READY if old.losses < 2 and not old.once else S.FAILED
     charged = _kept(old._replace(losses=old.losses + 1), new)
     return old.state is S.RUNNING and new.state is lands and charged
-
-
-def _cancelled(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
-    if old is None or old.state not in {S.WAITING, S.DELAYED, S.READY, S.ASSIGNED}:
-        return False
-    return new.state is S.CANCELLED and _kept(old, new)
-
-
-def _woken(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
-    return old is not None and (old.state, new.state) == (S.DELAYED, S.READY) and _kept(old, new)
-
-
-def _withdrawn(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
-    return old is not None and (old.state, new.state) == (S.ASSIGNED, S.READY) and _kept(old, new)
 
 
 def _retried(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _about: Any, _newest: Token,

@@ -57,17 +57,14 @@ class LimitChecks:
             if new.state in HELD and not spec.may_wait:  # `started` checks jobs that may be prefetched
                 self._held[key].add(job_id)
                 self._need(self._fit(self._held[key], key), "{} run at once under {}", self._held[key], key)
-        if old is not None and old.state is S.WAITING and new.state in {S.READY, *HELD}:
-            self._admitted(spec)
+        is_admitted = old is not None and old.state is S.WAITING and new.state in {S.READY, *HELD}
+        if is_admitted and not spec.keys and spec.queue == "b" and spec.tenant is not None:
+            self._turn[spec.tenant.name] += 1
 
     def _fit(self, job_ids: Collection[str], key: str, rate: int | None = None) -> bool:
         """Return whether these jobs' costs are within a rate, or else the key's concurrency. One job always fits."""
         limit = rate or limited_jobs.MOST.get(key, 1_000)
         return len(job_ids) <= 1 or sum(self.specs[job_id].cost(key) for job_id in job_ids) <= limit
-
-    def _admitted(self, spec: KeySpec) -> None:
-        if not spec.keys and spec.queue == "b" and spec.tenant is not None:
-            self._turn[spec.tenant.name] += 1
 
     def after_operation(self) -> None:
         """Check start permits and tenant fairness after an operation."""

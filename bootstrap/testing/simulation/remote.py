@@ -123,9 +123,6 @@ class RemoteLease:
         self._node.notifier.listener = self._process
         return self._node.notifier.listen(topic, callback)
 
-    def flow_changes(self, moves: Sequence[FlowMove]) -> tuple[Change, ...]:
-        return FlowStore.flow_changes(cast("FlowStore", self), moves)  # it seldom asks the store
-
     def _ask(self, name: str, *args: Any) -> Any:
         lease = self._node.lease
         call = ServerCall(lease, name, partial(getattr(lease, name), *args), timeout_s=self._timeout_s)
