@@ -51,8 +51,8 @@ def _around(job: JobContext) -> Generator[None]:
             yield
         except BaseException as error:
             if (failure := _failure(job, error)) is not None:
-                about = {"id": job.job_id, "queue": job.queue, "attempt": job.attempt}
-                report(failure, "callboard", {"job": job.name}, about)
+                details = {"id": job.job_id, "queue": job.queue, "attempt": job.attempt}
+                report(failure, "callboard", {"job": job.name}, details)
             raise
 
 

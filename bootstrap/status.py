@@ -261,13 +261,13 @@ def status_of(  # noqa: PLR0913 - one for each read
     nodes = tuple(_node(view, fence, replies.get(view.info.boot_id))
                   for view in sorted(sessions, key=lambda view: view.info.node))
     stats = stats_of(counts)
-    ahead = _ahead(running, replies)
+    prefetched = _prefetched(running, replies)
     by_queue = {count.queue: count for count in counts}
     served = {queue for node in nodes for pool in node.pools for queue in pool.queues}
     hours = hours or {}
     excused = excused_of(hours)
-    alone = unserved(counts, served | excused, waiting)
-    apart = {one.queue: one for one in waiting}
+    unserved_jobs = unserved(counts, served | excused, waiting)
+    waiting_in = {one.queue: one for one in waiting}
     unknown = tuple(_unknown(group, unroutable, sessions) for group in unroutable.groups)
     leader = next((node.node for node in nodes if node.leader), None)
     unready = _unready(replies, counts)
@@ -275,7 +275,7 @@ def status_of(  # noqa: PLR0913 - one for each read
         store=store,
         leader=leader,
         epoch=fence.epoch,
-        health=judge(stats, stuck=bool(alone) or any(not row.nodes for row in unknown)
+        health=judge(stats, stuck=bool(unserved_jobs) or any(not row.nodes for row in unknown)
                      or _held_up([one for one in counts if one.queue not in excused], nodes)
                      or any(one.needs_attention for one in unready)
                      or (bool(nodes) and (leader is None or leaderless))
@@ -284,11 +284,11 @@ def status_of(  # noqa: PLR0913 - one for each read
         paused=tuple(sorted(count.queue for count in counts if count.paused)),
         jobs=stats,
         nodes=nodes,
-        queues=tuple(_with_apart(_queue(name, by_queue.get(name), nodes, ahead, replies), apart.get(name),
-                                 hours.get(name))
+        queues=tuple(_with_waiting(_queue(name, by_queue.get(name), nodes, prefetched, replies),
+                                   waiting_in.get(name), hours.get(name))
                      for name in sorted({*by_queue, *served, *hours})),
-        running=_running([row for row in running if row.id not in ahead], replies),
-        unserved=alone,
+        running=_running([row for row in running if row.id not in prefetched], replies),
+        unserved=unserved_jobs,
         unknown=unknown,
         unready=unready,
     )
@@ -307,18 +307,18 @@ def _unready(replies: Mapping[str, NodeStatus], counts: Sequence[QueueCounts]) -
 
 def _held_up(counts: Sequence[QueueCounts], nodes: Sequence[NodeView]) -> bool:
     """Return True if ready jobs wait because every node that serves their queue is isolating a job."""
-    alone_of: dict[str, bool] = {}
+    is_isolated: dict[str, bool] = {}
     for node in nodes:
         for queue in {queue for pool in node.pools for queue in pool.queues}:
-            alone_of[queue] = alone_of.get(queue, True) and node.isolating
-    return any(count.ready and not count.paused and alone_of.get(count.queue, False) for count in counts)
+            is_isolated[queue] = is_isolated.get(queue, True) and node.isolating
+    return any(count.ready and not count.paused and is_isolated.get(count.queue, False) for count in counts)
 
 
-def _ahead(rows: Sequence[JobRecord], replies: Mapping[str, NodeStatus]) -> dict[str, str]:
+def _prefetched(rows: Sequence[JobRecord], replies: Mapping[str, NodeStatus]) -> dict[str, str]:
     """Return the queue, by job id, of jobs that the store counts as running but their nodes have not started."""
     begun = {job[0] for status in replies.values() for job in status.running}
-    whole = {status.node for status in replies.values() if len(status.running) < RUNNING_MAX}
-    return {row.id: row.queue for row in rows if row.node in whole and row.id not in begun}
+    fully_listed = {status.node for status in replies.values() if len(status.running) < RUNNING_MAX}
+    return {row.id: row.queue for row in rows if row.node in fully_listed and row.id not in begun}
 
 
 def _unknown(group: UnroutableGroup, unroutable: UnroutableJobs, sessions: Sequence[SessionView]) -> UnknownView:
@@ -362,14 +362,14 @@ def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts]
     hours = {one.queue: one.hours for one in status.queues if one.hours}
     backlogs, desired = read_backlogs(store, counts, counted, hours, history), store.desired()
 
-    def whole(queue: QueueView) -> QueueView:
+    def with_backlog(queue: QueueView) -> QueueView:
         one = backlogs.get(queue.queue) or Backlog(Waits())
         return replace(
             queue, waits=one.waits, stopped=one.stopped, grows=one.grows, empty_in_s=one.empty_in_s,
             waiting=max(queue.waiting, one.waits.step.jobs), in_line=max(queue.in_line, one.waits.limit.jobs),
             ordered={order.node: order.slots for order in desired if order.queue == queue.queue})
 
-    queues = tuple(map(whole, status.queues))
+    queues = tuple(map(with_backlog, status.queues))
     at_least = sum(one.timed for one in queues) >= WAITING_MAX
     sleeping = count_sleepers(store, at_least=at_least) if any(one.delayed for one in queues) else 0
     status = replace(status, queues=queues, approvals=count_approvals(store), sleeping=Total(sleeping, at_least))
@@ -387,10 +387,10 @@ def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts]
 def stuck_of(status: Status) -> list[Stuck]:
     """Return the problems that need an operator."""
     unknown = [Stuck(row.missing, row.queue, row.jobs, row.name) for row in status.unknown if row.missing]
-    shut = [Stuck("hours", one.queue, one.ready + one.delayed) for one in status.queues
-            if one.hours and one.hours.unreadable]
+    unreadable_hours = [Stuck("hours", one.queue, one.ready + one.delayed) for one in status.queues
+                        if one.hours and one.hours.unreadable]
     held = [found for one in status.queues for found in held_up(one.queue, one.waits, one.stopped)]
-    return stuck(status.queues, status.unserved, [*unknown, *shut, *held])
+    return stuck(status.queues, status.unserved, [*unknown, *unreadable_hours, *held])
 
 
 def blocked_queues(status: Status) -> dict[str, Stuck]:
@@ -412,20 +412,20 @@ def long_step_since_ms(status: Status, now_ms: int) -> int | None:
     return since_ms if since_ms is not None and now_ms - since_ms > BEHIND_MS else None
 
 
-def _with_apart(queue: QueueView, apart: WaitingCount | None, hours: Opening | None) -> QueueView:
-    return replace(queue, waiting=apart.others if apart else 0, in_line=apart.lines if apart else 0, hours=hours)
+def _with_waiting(queue: QueueView, count: WaitingCount | None, hours: Opening | None) -> QueueView:
+    return replace(queue, waiting=count.others if count else 0, in_line=count.lines if count else 0, hours=hours)
 
 
-def _queue(name: str, counts: QueueCounts | None, nodes: Sequence[NodeView], ahead: Mapping[str, str],
+def _queue(name: str, counts: QueueCounts | None, nodes: Sequence[NodeView], prefetched: Mapping[str, str],
            replies: Mapping[str, NodeStatus]) -> QueueView:
-    """Build a queue's view. Jobs in `ahead` still wait on their nodes, and count as assigned.
+    """Build a queue's view. Jobs in `prefetched` still wait on their nodes, and count as assigned.
 
     So do jobs beyond the slots, unless nodes report them as running: a scaled-down pool lets its jobs finish.
     """
     slots = sum(pool.slots for node in nodes for pool in node.pools if name in pool.queues)
     if counts is None:
         return QueueView(name, 0, 0, 0, 0, 0, 0, 0, paused=False, slots=slots)
-    running = max(counts.running - sum(queue == name for queue in ahead.values()),
+    running = max(counts.running - sum(queue == name for queue in prefetched.values()),
                   min(counts.running, _in_own_pools(name, replies)))
     if running > slots > 0:
         running = min(running, max(slots, sum(job[2] == name for status in replies.values() for job in status.running)))

@@ -56,7 +56,7 @@ class _Instruments:
         self._setup = setup
         self._pid = 0
 
-    def _here(self) -> None:
+    def _create_once(self) -> None:
         """Create the instruments on first use in this process."""
         if self._pid != os.getpid():
             self._pid = os.getpid()
@@ -73,11 +73,11 @@ class _Instruments:
 
     def send(self, push: Push) -> Iterator[None]:
         """Trace and time a push."""
-        self._here()
-        about = _attributes("send", push.queue)
+        self._create_once()
+        attributes = _attributes("send", push.queue)
         batch = {"messaging.batch.message_count": push.count} if push.count > 1 else {}  # no series for each size
-        with _measured(self._sending, about), self._tracer.start_as_current_span(
-                f"send {push.queue}", kind=SpanKind.PRODUCER, attributes=about | batch) as span:
+        with _measured(self._sending, attributes), self._tracer.start_as_current_span(
+                f"send {push.queue}", kind=SpanKind.PRODUCER, attributes=attributes | batch) as span:
             span.set_attribute("callboard.job.name", ", ".join(push.names[:10]))
             propagate.inject(push.headers)
             yield
@@ -86,22 +86,22 @@ class _Instruments:
 
     def process(self, job: JobContext) -> Iterator[None]:
         """Trace and time a run of a job."""
-        self._here()
-        about = _attributes("process", job.queue)
+        self._create_once()
+        attributes = _attributes("process", job.queue)
         sent = propagate.extract(job.headers)
         pushed = trace.get_current_span(sent).get_span_context()
         span = self._tracer.start_span(
             f"process {job.queue}", sent if self._parent else None, SpanKind.CONSUMER,
-            {**about, "messaging.message.id": job.job_id, "callboard.job.name": job.name,
+            {**attributes, "messaging.message.id": job.job_id, "callboard.job.name": job.name,
              "callboard.job.attempt": job.attempt}, [Link(pushed)] if pushed.is_valid and not self._parent else [])
-        with _measured(self._processing, about), trace.use_span(
+        with _measured(self._processing, attributes), trace.use_span(
                 span, end_on_exit=True, record_exception=False, set_status_on_exception=False):
             set_log_fields({"trace_id": trace.format_trace_id(span.get_span_context().trace_id)})
             try:
                 yield
             except BaseException as error:
                 if failures_in(error):
-                    _blame(span, error)
+                    _record_error(span, error)
                 raise
             finally:
                 set_log_fields({})
@@ -109,7 +109,7 @@ class _Instruments:
     @contextmanager
     def step(self, name: str, attempt: int, details: Callable[[], CallDetails]) -> Generator[None]:
         """Trace an attempt of a step."""
-        self._here()
+        self._create_once()
         with self._tracer.start_as_current_span(
                 f"step {name}", attributes={"callboard.step.name": name, "callboard.step.attempt": attempt},
                 record_exception=False, set_status_on_exception=False) as span:
@@ -117,7 +117,7 @@ class _Instruments:
                 yield
             except BaseException as error:
                 if failures_in(error):
-                    _blame(span, error)
+                    _record_error(span, error)
                 raise
             finally:
                 _describe_call(span, details())
@@ -154,7 +154,7 @@ def _attributes(operation: str, queue: str) -> dict[str, Any]:
 
 
 @contextmanager
-def _measured(histogram: Histogram, about: Mapping[str, Any]) -> Generator[None]:
+def _measured(histogram: Histogram, attributes: Mapping[str, Any]) -> Generator[None]:
     begun_s = time.perf_counter()
     failed = {}
     try:
@@ -164,7 +164,7 @@ def _measured(histogram: Histogram, about: Mapping[str, Any]) -> Generator[None]
             failed = {"error.type": type(error).__qualname__}
         raise
     finally:
-        histogram.record(time.perf_counter() - begun_s, {**about, **failed})
+        histogram.record(time.perf_counter() - begun_s, {**attributes, **failed})
 
 
 def _describe_call(span: Span, details: CallDetails) -> None:
@@ -175,7 +175,7 @@ def _describe_call(span: Span, details: CallDetails) -> None:
                          if (value := getattr(details, name))})
 
 
-def _blame(span: Span, error: BaseException) -> None:
+def _record_error(span: Span, error: BaseException) -> None:
     span.record_exception(error)
     span.set_attribute("error.type", type(error).__qualname__)
     span.set_status(Status(StatusCode.ERROR, str(error)[:500]))

@@ -58,36 +58,36 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None, *,
     steps_asleep = sleepers_in(store, row.id, plan.steps) if plan is not None and row.name == FLOW_NAME else ()
     failed_flow = store.job(flow_of(row.id)) if plan is not None and plan.root is Root.FAILED else None
     fence, sessions = store.fence(), client.living()
-    around = WaitContext(now_ms, fence, counts, sessions, unroutable,
-                         outliers=read_outliers(store, fence.epoch, (view.session for view in sessions)),
-                         ends_ms=None if ends_s is None else ends_s * 1000,
-                         plan=plan, waiting=_waiting_job(store, row),
-                         hours=openings(store, [row.queue]).get(row.queue), asleep=_asleep(store, row),
-                         steps_asleep=tuple(steps_asleep), parent=parent_id(store, row.id) or "",
-                         follows=_key_ahead_of(store, row), remedy=remedy_of(store, failed_flow or row), hints=hints)
-    reason = why(row, around)
-    if not (around.remedy and around.remedy.is_refused):
-        reason = _with_refused(store, row, around, _with_ending(store, row, reason))
+    context = WaitContext(now_ms, fence, counts, sessions, unroutable,
+                          outliers=read_outliers(store, fence.epoch, (view.session for view in sessions)),
+                          ends_ms=None if ends_s is None else ends_s * 1000,
+                          plan=plan, waiting=_waiting_job(store, row),
+                          hours=openings(store, [row.queue]).get(row.queue), asleep=_asleep(store, row),
+                          steps_asleep=tuple(steps_asleep), parent=parent_id(store, row.id) or "",
+                          follows=_prefetched_key(store, row), remedy=remedy_of(store, failed_flow or row), hints=hints)
+    reason = why(row, context)
+    if not (context.remedy and context.remedy.is_refused):
+        reason = _with_refused(store, row, context, _with_ending(store, row, reason))
     if messages := read_inbox(store, row).summary:
         reason = reason._replace(sentence=f"{reason.sentence}; {messages}")
     if row.state in LIVE and row.state is not JobState.WAITING and (holder := _turn_before(store, row)):  # a follower
         return reason._replace(code="serial", sentence=describe_turn(serial_key(row.key_spec) or "", holder))
-    if reason.code == "no_leader" and around.sessions:
+    if reason.code == "no_leader" and context.sessions:
         with suppress(QueueError):  # the cluster backend is unavailable: the nodes report that
             if trouble := client.trouble():
                 return reason._replace(sentence=trouble)
-        return why(row, replace(around, stepped_down=_last_step_down(client)))
+        return why(row, replace(context, stepped_down=_last_step_down(client)))
     return reason
 
 
-def _with_refused(store: JobStore, row: JobRecord, around: WaitContext, reason: Reason) -> Reason:
+def _with_refused(store: JobStore, row: JobRecord, context: WaitContext, reason: Reason) -> Reason:
     """Add the refused job that this one waits for: a descendant, a job of its workflow, or its serial key's holder."""
     awaited = {each.mailbox_id
-               for each in around.asleep.waits if each.what is WaitKind.JOB} if around.asleep else set[str]()
-    if around.plan is not None and around.asleep is None:
+               for each in context.asleep.waits if each.what is WaitKind.JOB} if context.asleep else set[str]()
+    if context.plan is not None and context.asleep is None:
         awaited.add(flow_of(row.id))
-    if around.waiting is not None and around.waiting.turn:
-        awaited.add(around.waiting.turn)
+    if context.waiting is not None and context.waiting.turn:
+        awaited.add(context.waiting.turn)
     if not awaited or (refused := refused_below(store, awaited)) is None:
         return reason
     return reason._replace(sentence=f"{reason.sentence}. Job {refused} was refused, and needs a retry or a cancel")
@@ -113,14 +113,14 @@ def _asleep(store: JobStore, row: JobRecord) -> Sleeper | None:
         return None
     if any(each.what is WaitKind.TIME for each in one.waits):
         with suppress(CodecError):  # without the payload key, a step's pause is shown as a sleep
-            pausing = (did for did in read_steps(store, row.id) if did.attempts and not did.done)
-            one = one._replace(attempts={did.name: did.attempts for did in pausing})
+            pausing = (step for step in read_steps(store, row.id) if step.attempts and not step.done)
+            one = one._replace(attempts={step.name: step.attempts for step in pausing})
     children = [ChildView(each.mailbox_id, each.name, "waiting") for each in one.waits
                 if each.what is WaitKind.JOB][:NAMED_MAX]
     return one._replace(progress={child.id: describe_progress(child) for child in with_progress(store, children)})
 
 
-def _key_ahead_of(store: JobStore, row: JobRecord) -> str:
+def _prefetched_key(store: JobStore, row: JobRecord) -> str:
     """Return the key that a prefetched job waits for; empty for any other job."""
     if row.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
         return ""

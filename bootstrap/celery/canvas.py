@@ -177,14 +177,14 @@ class Signature(dict[str, Any]):
     def apply_async(self, args: Any = None, kwargs: Any = None, route_name: Any = None, **options: Any) -> Any:
         """Enqueue the task with further arguments and options. See `Task.apply_async`."""
         del route_name
-        args, kwargs, options = self.merged(args, kwargs, _given(options))
+        args, kwargs, options = self.merged(args, kwargs, _without_none(options))
         if self._task is None and self.task not in self.app.tasks:
             return self.app.send_task(self.task, args, kwargs, **options)
         return self.type.apply_async(args, kwargs, **options)
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
         """Run the task synchronously in this process. See `Task.apply`."""
-        args, kwargs, options = self.merged(args, kwargs, _given(options))
+        args, kwargs, options = self.merged(args, kwargs, _without_none(options))
         return self.type.apply(args, kwargs, **options)
 
     def clone(self, args: Any = None, kwargs: Any = None, **options: Any) -> Self:
@@ -249,7 +249,7 @@ class Signature(dict[str, Any]):
         """Chain two signatures: `this | that`."""
         if not isinstance(other, Signature):
             return NotImplemented
-        if isinstance(other, group) and not other.tasks and not isinstance(self, _Whole):
+        if isinstance(other, group) and not other.tasks and not isinstance(self, _Composite):
             return _chain(self.clone(), other.clone(), app=self._app)  # Celery keeps it only here: it passes on []
         return _joined([self, other], self._app)
 
@@ -279,7 +279,7 @@ class Signature(dict[str, Any]):
         return self.reprcall()
 
 
-class _Whole(Signature):
+class _Composite(Signature):
     """A composite signature: the base of chains, groups and chords."""
 
     @property
@@ -305,7 +305,7 @@ class _Whole(Signature):
         if self.app.conf.task_always_eager:
             return self.apply(args, kwargs, **options)
         links = {name: [*listed(self.options.get(name)), *listed(options.get(name))] for name in ("link", "link_error")}
-        return self.app.start_flow(self, args or (), kwargs or {}, {**self.options, **_given(options), **links})
+        return self.app.start_flow(self, args or (), kwargs or {}, {**self.options, **_without_none(options), **links})
 
     def given(self, args: Any, kwargs: Any) -> tuple[tuple[Any, ...], dict[str, Any]]:
         """Return the arguments for its first tasks, merged with those of a call."""
@@ -323,7 +323,7 @@ class _Whole(Signature):
         return True
 
 
-class _chain(_Whole):  # noqa: N801 - Celery's name
+class _chain(_Composite):  # noqa: N801 - Celery's name
     """Tasks one after the other, each with the result of the one before as its first argument."""
 
     def __new__(cls, *_: Any, **__: Any) -> Self:
@@ -349,7 +349,7 @@ class _chain(_Whole):  # noqa: N801 - Celery's name
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
         """Run the tasks synchronously, and return the last one's result object."""
         last: Any = None
-        whole = self.clone(**_given(options))
+        whole = self.clone(**_without_none(options))
         shared = {name: value for name, value in whole.options.items() if name not in _NOT_OF_STEPS}
         steps = whole.steps()
         for step in steps:
@@ -398,7 +398,7 @@ class chain(_chain, kind="chain"):  # noqa: N801 - Celery's name
             super().__init__(*tasks, **options)
 
 
-class group(_Whole, kind="group"):  # noqa: N801 - Celery's name
+class group(_Composite, kind="group"):  # noqa: N801 - Celery's name
     """Tasks that run in parallel: `group(a, b)` or `group(f.s(i) for i in range(10))`. Each has its own result."""
 
     def __init__(self, *tasks: Any, **options: Any) -> None:
@@ -434,7 +434,7 @@ class group(_Whole, kind="group"):  # noqa: N801 - Celery's name
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> GroupResult:
         """Run the tasks synchronously, and return their `GroupResult`."""
-        options = {**self.options, **_given(options)}
+        options = {**self.options, **_without_none(options)}
         shared = {name: value for name, value in options.items() if name not in _NOT_OF_STEPS}
         return GroupResult(options.get("task_id") or uuid(),
                            [one.apply(*self.given(args, kwargs), **shared) for one in self.members()])
@@ -472,7 +472,7 @@ class group(_Whole, kind="group"):  # noqa: N801 - Celery's name
         return _short(self.tasks[0], f"group({self.tasks!r})") if self.tasks else "group([])"
 
 
-class chord(_Whole, kind="chord"):  # noqa: N801 - Celery's name
+class chord(_Composite, kind="chord"):  # noqa: N801 - Celery's name
     """A group (the header), and a body that runs with the list of its results once all have succeeded."""
 
     def __init__(self, header: Any, body: Any = None, task: str = "celery.chord", args: Any = (), kwargs: Any = None,
@@ -515,7 +515,7 @@ class chord(_Whole, kind="chord"):  # noqa: N801 - Celery's name
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
         """Run the chord synchronously, and return the body's result object."""
         done = self.kwargs["header"].apply(*self.given(args, kwargs))
-        whole = self.clone(**_given(options))
+        whole = self.clone(**_without_none(options))
         result = whole.linked_body().apply((done.get(disable_sync_subtasks=False),), **{
             name: value for name, value in whole.options.items() if name not in ("link", "link_error")})
         first_of(result).parent = done
@@ -557,7 +557,7 @@ class chord(_Whole, kind="chord"):  # noqa: N801 - Celery's name
         if self.body is None:
             return f"chord({self.tasks!r})"
         first, *rest = self.body.tasks if isinstance(self.body, _chain) and self.body.tasks else [self.body]
-        begins = f"{self.tasks!r} | {first!r}" if isinstance(first, _Whole) else first.reprcall(self.tasks)
+        begins = f"{self.tasks!r} | {first!r}" if isinstance(first, _Composite) else first.reprcall(self.tasks)
         return "%" + _short(first, f"({' | '.join([begins, *map(repr, rest)])})" if rest else begins)
 
 
@@ -602,12 +602,12 @@ class chunks(Signature, kind="chunks"):  # noqa: N801 - Celery's name
     def apply_async(self, args: Any = None, kwargs: Any = None, route_name: Any = None, **options: Any) -> Any:
         """Enqueue the chunks and return their `GroupResult`."""
         del args, kwargs, route_name
-        return self.group().apply_async(**{**self.options, **_given(options)})
+        return self.group().apply_async(**{**self.options, **_without_none(options)})
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
         """Run the chunks synchronously."""
         del args, kwargs
-        return self.group().apply(**{**self.options, **_given(options)})
+        return self.group().apply(**{**self.options, **_without_none(options)})
 
     def __call__(self, *_: Any, **options: Any) -> Any:
         """Enqueue the chunks."""
@@ -644,7 +644,7 @@ subtask = signature
 maybe_subtask = maybe_signature
 
 
-def _given(options: dict[str, Any]) -> dict[str, Any]:
+def _without_none(options: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in options.items() if value is not None}
 
 

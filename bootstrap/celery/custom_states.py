@@ -22,17 +22,17 @@ _NAME_MAX: Final = 60
 
 
 def set_own_state(context: JobContext, state: str, meta: Any) -> None:
-    """Report the state as job progress, without a store call unless it is too long. Raises as `aside.keep`."""
+    """Report the state as job progress, without a store call unless it is too long. Raises PayloadTooLarge."""
     fields = {"state": state, "meta": _plain(meta)}
     text = json.dumps(fields, ensure_ascii=False, default=str)
     if len(text) > PROGRESS_MESSAGE_MAX:
-        keep_own(context, state, meta)
+        store_own_state(context, state, meta)
         text = json.dumps({"state": state[:_NAME_MAX], "aside": True}, ensure_ascii=False)
     context.report({"fraction": _fraction(meta), "message": text})
 
 
-def keep_own(context: JobContext, state: str, meta: Any, *, ignored: bool = False) -> None:
-    """Store this run's full state. `ignored` marks it as the task's final state. Raises as `aside.keep`."""
+def store_own_state(context: JobContext, state: str, meta: Any, *, ignored: bool = False) -> None:
+    """Store this run's full state. `ignored` marks it as the task's final state. Raises PayloadTooLarge."""
     fields = {"state": state, "meta": _plain(meta), "token": list(context.token), "ignored": ignored}
     ask_store(context, lambda store: result_meta.save_status(store, context.job_id, result_meta.STATE, fields, context))
 

@@ -17,7 +17,7 @@ from callboard.celery.current import running_request
 from callboard.celery.exceptions import NotKept
 from callboard.celery.jobs import bound
 from callboard.celery.options import PROPERTIES, check_call
-from callboard.celery.rates import order_at_push, rate_key
+from callboard.celery.rates import ensure_limit_at_push, rate_key
 from callboard.celery.remote import job_id_of
 from callboard.celery.routes import queue_of, routed
 from callboard.celery.settings import HIGHER_FIRST
@@ -33,8 +33,8 @@ if TYPE_CHECKING:
     from callboard.core.definitions.definition import BoundJob
     from callboard.workflows import Workflow
 
-_KEPT: Final = ("retries", "priority", "shadow", "group_id", "group_index", "root_id", "parent_id", "argsrepr",
-                "kwargsrepr", "replaced_task_nesting")
+_OF_REQUEST: Final = ("retries", "priority", "shadow", "group_id", "group_index", "root_id", "parent_id", "argsrepr",
+                      "kwargsrepr", "replaced_task_nesting")
 """Options that the task finds in its request."""
 _OF_NODES: Final = ("time_limit", "soft_time_limit", "ignore_result")
 """Task options that also apply to calls by name."""
@@ -46,12 +46,12 @@ class TaskCall(NamedTuple):
 
     Attributes:
         options: The push's options, under callboard's names.
-        tell: Sends `after_task_publish`.
+        after_publish: Sends `after_task_publish`.
     """
 
     job: BoundJob
     options: dict[str, Any]
-    tell: Callable[[], object]
+    after_publish: Callable[[], object]
 
 
 def publish(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Mapping[str, Any]) -> str:
@@ -62,7 +62,7 @@ def publish(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Map
     """
     call = prepared(app, task, name, args, kwargs, options)
     push_with_retries(call.job, call.options, app.conf, options)
-    call.tell()
+    call.after_publish()
     return str(call.job.arguments["more"].get("id", call.options["id"]))
 
 
@@ -106,8 +106,8 @@ def prepared(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Ma
         "rate": rate and rate.name, "by_name": known is None, "id": job_id != task_id and task_id,
         "track_started": known is not None and known.setting("track_started")})
     if rate is not None:
-        order_at_push(rate)
-    pushed = {"id": job_id, "queue": queue, "limit": rate and rate.name, **times.pushed, **_of_callboard(conf, options)}
+        ensure_limit_at_push(rate)
+    pushed = {"id": job_id, "queue": queue, "limit": rate and rate.name, **times.pushed, **_push_options(conf, options)}
     return TaskCall(bound(name, args, kwargs, more), {key: value for key, value in pushed.items() if value is not None},
                     lambda: signals.after_task_publish.send(name, **signal_args))
 
@@ -121,7 +121,7 @@ def _more(options: Mapping[str, Any], others: Mapping[str, Any]) -> dict[str, An
         "ignore_result": bool(options.get("ignore_result")),
         "properties": {key: options[key] for key in PROPERTIES if options.get(key) is not None}, **others}
     return {**{key: value for key, value in fields.items() if value},
-            **{key: options[key] for key in _KEPT if options.get(key) is not None}}
+            **{key: options[key] for key in _OF_REQUEST if options.get(key) is not None}}
 
 
 def _seconds(limit: Any) -> float | None:
@@ -132,7 +132,7 @@ def _seconds(limit: Any) -> float | None:
     return limit if isinstance(limit, int) else checked_s
 
 
-def _of_callboard(conf: Any, options: Mapping[str, Any]) -> dict[str, Any]:
+def _push_options(conf: Any, options: Mapping[str, Any]) -> dict[str, Any]:
     """Translate Celery's options to push options. The soft time limit is not one: the run enforces it."""
     priority = options.get("priority")
     if priority is not None and str(conf.broker_url).startswith(("redis", "sentinel", "valkey")):

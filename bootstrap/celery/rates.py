@@ -71,7 +71,7 @@ def rate_key(task: Any) -> RateKey | None:
     return RateKey(name, KeyLimit(None, jobs, jobs / rate))
 
 
-def order(store: JobStore, key: RateKey) -> None:
+def ensure_limit(store: JobStore, key: RateKey) -> None:
     """Set the key's limit unless it has one, so that an operator's stays. Raises the store's errors."""
     checked_s, now_s = _checked_s.setdefault(store, {}), time.monotonic()
     if now_s < checked_s.get(key.name, -math.inf) + _RECHECK_S:
@@ -81,21 +81,21 @@ def order(store: JobStore, key: RateKey) -> None:
     checked_s[key.name] = now_s
 
 
-def order_at_push(key: RateKey) -> None:
+def ensure_limit_at_push(key: RateKey) -> None:
     """Set the key's limit if that is possible now. Otherwise the first run does, and until then one runs at a time."""
     databases: Any = getattr(configured_database(), "connections", None)
     if databases is not None and any(one.in_atomic_block for one in databases.all(initialized_only=True)):
         return  # the store may be in that database, and wait for the caller's lock
     with suppress(StoreUnavailable):  # the push reports it, after its retries
-        order(default_queue().store, key)
+        ensure_limit(default_queue().store, key)
 
 
-def keep_to(context: JobContext, key: RateKey, *, has_key: bool) -> None:
+def enforce(context: JobContext, key: RateKey, *, has_key: bool) -> None:
     """Enforce the rate before a run.
 
     A job without the key sleeps until a `Turn` is admitted for it. Raises as `JobContext.run`.
     """
     with suppress(StoreUnavailable, InvalidArgument):  # unreachable or in memory: the next push or run sets it
-        order(store_of_jobs(), key)
+        ensure_limit(store_of_jobs(), key)
     if not has_key:
         context.run(f"celery:turn:{context.attempt}", Turn(), limit=key.name, queue=context.queue)

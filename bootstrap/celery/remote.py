@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 
 IGNORED: Final = {"__type__": "ignored", "__value__": ""}
 """The result of a task that raised Ignore. Its last custom state applies."""
-_OURS: Final = {"ChildDied": WorkerLostError, "NodeLost": WorkerLostError, "Interrupted": WorkerLostError,
-                "Timeout": TimeLimitExceeded}
+_NODE_ERRORS: Final = {"ChildDied": WorkerLostError, "NodeLost": WorkerLostError, "Interrupted": WorkerLostError,
+                       "Timeout": TimeLimitExceeded}
 
 
 class Meta(NamedTuple):
@@ -53,22 +53,22 @@ def meta_of(queue: Queue, task_id: str, *, tracks_start: bool) -> Meta:
 
     job_id = job_id_of(task_id)
     record = queue.store.job(job_id)
-    kept = result_meta.load_status(queue.store, job_id)  # after the job: a run writes them before it ends
+    stored = result_meta.load_status(queue.store, job_id)  # after the job: a run writes them before it ends
     if record is None:
-        return _custom_meta(kept.state, None) or Meta(states.PENDING)
+        return _custom_meta(stored.state, None) or Meta(states.PENDING)
     view = view_of(record)
-    if record.finished_ms is not None and kept.state.get("ended_ms") == record.finished_ms:
-        return _custom_meta(kept.state, view) or Meta(states.PENDING, None, None, view)
+    if record.finished_ms is not None and stored.state.get("ended_ms") == record.finished_ms:
+        return _custom_meta(stored.state, view) or Meta(states.PENDING, None, None, view)
     if view.name == FLOW_NAME:
         return _of_flow(queue, view)
-    of_run = kept.state if kept.state.get("token") in (None, list(record.token or ())) else {}
+    of_run = stored.state if stored.state.get("token") in (None, list(record.token or ())) else {}
     ignored = view.result == IGNORED or (view.state == "completed" and record.result is None and of_run.get("ignored"))
     if ignored or (view.state == "failed" and view.error_kind == Ignore.__name__):
-        of_run = kept.state if kept.state.get("ignored") else of_run
+        of_run = stored.state if stored.state.get("ignored") else of_run
         return _custom_meta(of_run, view) or _custom_state(view, {}) or Meta(states.IGNORED, None, None, view)
     if view.state == "completed":
         return _returned(queue, record, view)
-    return _unreturned(queue, record, view, kept._replace(state=of_run), tracks_start=tracks_start)
+    return _unreturned(queue, record, view, stored._replace(state=of_run), tracks_start=tracks_start)
 
 
 def _returned(queue: Queue, record: JobRecord, view: JobView) -> Meta:
@@ -80,7 +80,7 @@ def _returned(queue: Queue, record: JobRecord, view: JobView) -> Meta:
     return Meta(states.PENDING if gone else states.SUCCESS, original(view.result), None, view)
 
 
-def _unreturned(queue: Queue, record: JobRecord, view: JobView, kept: result_meta.StoredStatus, *,
+def _unreturned(queue: Queue, record: JobRecord, view: JobView, stored: result_meta.StoredStatus, *,
                 tracks_start: bool) -> Meta:
     if view.state == "cancelled":
         why = "expired" if view.error_kind == "Expired" else "revoked"
@@ -88,15 +88,15 @@ def _unreturned(queue: Queue, record: JobRecord, view: JobView, kept: result_met
     if view.state in ("running", "assigned"):
         more: Any = view.arguments.get("more")
         started = tracks_start or (isinstance(more, dict) and "track_started" in more)
-        return _custom_state(view, kept.state) or _custom_meta(kept.state, view) or Meta(
+        return _custom_state(view, stored.state) or _custom_meta(stored.state, view) or Meta(
             states.STARTED if started else states.PENDING, None, None, view)
     # A failed job's hook is a separate run, so the exception is matched by attempt.
-    fits = kept.error.get("of") == [record.attempts, view.error_kind]
+    fits = stored.error.get("of") == [record.attempts, view.error_kind]
     if view.state != "failed" and (view.error_kind != RetryLater.__name__
                                    or (not fits and was_requeued(queue.store, record))):
-        return _custom_meta(kept.state, view) or Meta(states.PENDING, None, None, view)
-    error = (from_data(kept.error) if fits else None) or exception_of(view.error_kind, view.error, view.traceback)
-    ended = states.REVOKED if fits and kept.error.get("revoked") else states.FAILURE
+        return _custom_meta(stored.state, view) or Meta(states.PENDING, None, None, view)
+    error = (from_data(stored.error) if fits else None) or exception_of(view.error_kind, view.error, view.traceback)
+    ended = states.REVOKED if fits and stored.error.get("revoked") else states.FAILURE
     return Meta(ended if view.state == "failed" else states.RETRY, error, view.traceback, view)
 
 
@@ -113,8 +113,8 @@ def _of_flow(queue: Queue, view: JobView) -> Meta:
     return Meta(states.REVOKED, TaskRevokedError(view.error or "revoked"), None, view)
 
 
-def _custom_state(view: JobView, kept: dict[str, Any]) -> Meta | None:
-    """Return the state in a job's progress. `kept` has a state that was too long for that."""
+def _custom_state(view: JobView, stored: dict[str, Any]) -> Meta | None:
+    """Return the state in a job's progress. `stored` has a state that was too long for that."""
     if view.progress is None:
         return None
     try:
@@ -122,7 +122,7 @@ def _custom_state(view: JobView, kept: dict[str, Any]) -> Meta | None:
     except ValueError:  # a task that uses callboard's own progress
         return Meta("PROGRESS", {"fraction": view.progress[0], "message": view.progress[1]}, None, view)
     found = cast("dict[str, Any]", fields) if isinstance(fields, dict) else {}
-    return _custom_meta(kept if found.get("aside") and kept else found, view)
+    return _custom_meta(stored if found.get("aside") and stored else found, view)
 
 
 def _custom_meta(fields: dict[str, Any], view: JobView | None) -> Meta | None:
@@ -145,8 +145,8 @@ def exception_of(kind: str, message: str, traceback: str = "") -> BaseException:
 
     No module is imported, and no `__init__` is called.
     """
-    if kind in _OURS and f".{kind}" not in traceback:
-        return _OURS[kind](message)
+    if kind in _NODE_ERRORS and f".{kind}" not in traceback:
+        return _NODE_ERRORS[kind](message)
     found = getattr(builtins, kind, None)
     if not (isinstance(found, type) and issubclass(found, Exception)):
         known = {one for one in subclasses(Exception) if one.__name__ == kind}

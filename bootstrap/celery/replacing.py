@@ -89,7 +89,7 @@ def _in_place(task: Any, request: Context, sig: Any) -> Any:
                "group_index": request.group_index}
     more = {"replaced_task_nesting": request.replaced_task_nesting + 1}
     try:
-        value = _run(_Own(task.app, sig, options, more))
+        value = _run(_ChildWorkflow(task.app, sig, options, more))
     except StaleToken:  # the job runs elsewhere, and goes on there
         raise
     except Exception as error:
@@ -105,17 +105,17 @@ def _in_place(task: Any, request: Context, sig: Any) -> Any:
     return value
 
 
-def _run(own: _Own) -> Any:
+def _run(workflow: _ChildWorkflow) -> Any:
     """Run a child workflow, sleep until it ends, and return its result or raise its exception."""
     try:
-        return original(current_job().run(_RUN, own))
+        return original(current_job().run(_RUN, workflow))
     except JobFailed as failed:
         raise failure_of(failed) from failed
     finally:
-        own.pushed()
+        workflow.pushed()
 
 
-class _Own:
+class _ChildWorkflow:
     """A signature as a child workflow. It is built only when pushed, since its id is unknown before."""
 
     def __init__(self, app: Any, sig: Any, options: Mapping[str, Any], more: Mapping[str, Any]) -> None:
@@ -206,4 +206,4 @@ class Added(Job):
         """Run the signature, and return its result or raise its exception."""
         app = get_current_app()
         sig = signature(original(self.sig), app=app)
-        return plain(_run(_Own(app, sig.set(task_id=sig.id or self.task_id), self.options, {})))
+        return plain(_run(_ChildWorkflow(app, sig.set(task_id=sig.id or self.task_id), self.options, {})))

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 __all__ = ["AsyncResult", "EagerResult", "GroupResult", "ResultSet", "allow_join_result", "result_from_tuple"]
 
 _POLL_S: Final = 0.1
-_NeverComes: Final[type[Exception]] = type("TimeoutError", (TaskTimeout, ResultLost), {})
+_NoResult: Final[type[Exception]] = type("TimeoutError", (TaskTimeout, ResultLost), {})
 """The error for an ignored or expired result. Celery would wait until the timeout; this gives the reason at once."""
 _LOG: Final = logging.getLogger("callboard.celery")
 
@@ -142,7 +142,7 @@ class AsyncResult:
         except ResultLost as error:
             if self.ready():
                 raise
-            raise _NeverComes(str(error)) from error
+            raise _NoResult(str(error)) from error
         except JobFailed as failed:
             value = failure_of(failed)
             if propagate:

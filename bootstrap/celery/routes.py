@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
 DEFAULT: Final = "celery"
-"""The queue that Celery's workers serve unless told otherwise; callboard's nodes serve `default`."""
+"""The queue that Celery's workers serve by default; callboard's nodes serve `default`."""
 
 
 def routed(routes: Any, name: str, args: Any, kwargs: Any, options: Mapping[str, Any], task: Any) -> dict[str, Any]:

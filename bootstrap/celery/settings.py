@@ -180,7 +180,7 @@ SETTINGS: Final = {setting.name: setting for setting in (
     Setting("control_*", "moot", "callboard has commands of its own (callboard --help)"),
     *(Setting(f"{service}_*", "moot", _STORE) for service in _SERVICES),
 )}
-_BEFORE: Final = {  # Celery 3 names that the prefix rules do not cover
+_OLD_NAMES: Final = {  # Celery 3 names that the prefix rules do not cover
     "celery_eager_propagates_exceptions": "task_eager_propagates",
     "celery_task_result_expires": "result_expires",
     "celery_max_cached_results": "result_cache_max",
@@ -223,13 +223,13 @@ def name_now(name: str, namespace: str | None = None) -> str:
     """Return a setting's current name: `CELERYBEAT_SCHEDULE` becomes `beat_schedule`."""
     lower = name.lower()
     short = lower.removeprefix(f"{namespace.lower().rstrip('_')}_") if namespace else lower
-    return short if short in DEFAULTS else _of_before(lower) or short
+    return short if short in DEFAULTS else _from_old_name(lower) or short
 
 
-def _of_before(lower: str) -> str | None:
+def _from_old_name(lower: str) -> str | None:
     names = (new + lower.removeprefix(old) for old, new_prefixes in _PREFIXES if lower.startswith(old)
              for new in new_prefixes)
-    return _BEFORE.get(lower) or next((name for name in names if name in DEFAULTS), None)
+    return _OLD_NAMES.get(lower) or next((name for name in names if name in DEFAULTS), None)
 
 
 def is_setting(name: str, namespace: str | None) -> bool:

@@ -47,7 +47,7 @@ class Signal:
         self.name = name
         self.unsent = unsent
         self.passed_on = passed_on
-        self._warned: list[Receiver] = []
+        self._called_once: list[Receiver] = []
         self._receivers: dict[object, tuple[Callable[[], Receiver | None], object]] = {}
 
     @property
@@ -82,11 +82,11 @@ class Signal:
 
     def has_listeners(self, sender: object = None) -> bool:
         """Return True if any receiver would be called for this sender."""
-        return bool(self._for(sender))
+        return bool(self._receivers_for(sender))
 
     def send(self, sender: object, **named: Any) -> list[tuple[Receiver, Any]]:
         """Call all receivers, and return each with its result or exception. Exceptions are logged, not raised."""
-        responses = self._call(self._for(sender), sender, named)
+        responses = self._call(self._receivers_for(sender), sender, named)
         theirs = getattr(sys.modules.get("celery.signals"), self.name, None) if self.passed_on else None
         if theirs is not None and theirs is not self:  # tests put this package in Celery's place
             responses += theirs.send(sender=direct(sender), **_as_celerys(named))
@@ -94,9 +94,9 @@ class Signal:
 
     def send_once(self, sender: object, **named: Any) -> None:
         """Call the receivers that this method has not called before. Safe to re-enter from a receiver."""
-        for receiver in self._for(sender):
-            if receiver not in self._warned:
-                self._warned.append(receiver)
+        for receiver in self._receivers_for(sender):
+            if receiver not in self._called_once:
+                self._called_once.append(receiver)
                 self._call([receiver], sender, named)
 
     def _call(self, receivers: list[Receiver], sender: object, named: dict[str, Any]) -> list[tuple[Receiver, Any]]:
@@ -111,7 +111,7 @@ class Signal:
 
     send_robust = send
 
-    def _for(self, sender: object) -> list[Receiver]:
+    def _receivers_for(self, sender: object) -> list[Receiver]:
         wanted = direct(sender)
         found: list[Receiver] = []
         for key, (find, only) in list(self._receivers.items()):

@@ -124,7 +124,7 @@ def _set_up_logs() -> None:
 
 
 @on_child_start
-def begin_child() -> None:
+def start_process() -> None:
     """Send a worker process's startup signals."""
     for app in apps.all():
         app.on_after_fork.send(app)
@@ -132,7 +132,7 @@ def begin_child() -> None:
 
 
 @on_child_stop
-def end_child() -> None:
+def stop_process() -> None:
     """Send `worker_process_shutdown` and flush Sentry."""
     signals.worker_process_shutdown.send(None, pid=os.getpid(), exitcode=0)
     sentry.flush()

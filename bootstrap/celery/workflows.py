@@ -128,7 +128,7 @@ class Flow:
             warnings.warn(f"the ids of the tasks of {self._id} can't be stored, as the store does not have it: push it "
                           "outside of a transaction, or once that is committed", NotKept, stacklevel=4)
         for call in self._calls:
-            call.tell()
+            call.after_publish()
 
     def add(self, sig: Any, before: _Part | None, given: Given, options: Mapping[str, Any]) -> _Part:
         """Add a signature after a part, with the push's arguments and options."""
@@ -165,7 +165,7 @@ class Flow:
         watched = self._names[first:]
         part = self.add(body, header, _NOTHING, {**_without(shared, _OF_START), **_only(sig.options, _OF_LAST)})
         if part.errbacks:
-            self.workflow.add(self._free("errbacks"), ChordErrors(steps=watched, tasks=plain(part.errbacks)),
+            self.workflow.add(self._unused_name("errbacks"), ChordErrors(steps=watched, tasks=plain(part.errbacks)),
                               after=flat(header.steps), always=True, queue=self.queue, result_ttl=0)
         return part
 
@@ -187,7 +187,7 @@ class Flow:
     def _step(self, tasks: Sequence[tuple[Any, Mapping[str, Any]]], before: _Part | None, given: Given, *,
               many: bool) -> _Part:
         """Add one step of tasks with the same dependencies, each with its push options."""
-        name = self._free(tasks[0][0].task.rpartition(".")[2] if tasks else "none")
+        name = self._unused_name(tasks[0][0].task.rpartition(".")[2] if tasks else "none")
         parent, follows = (None, {}) if before is None else (before.result, before.family)
         results: list[AsyncResult] = []
         errbacks: list[dict[str, Any]] = []
@@ -240,7 +240,7 @@ class Flow:
             self.options["result_ttl"] = own["result_ttl"]
         return call._replace(job=replace(call.job, definition=definition, arguments=arguments))
 
-    def _free(self, name: str) -> str:
+    def _unused_name(self, name: str) -> str:
         """Return an unused step name."""
         name, number = name[: STEP_NAME_MAX - 10], 1
         found = name

@@ -39,7 +39,7 @@ def load_app(name: str) -> Any:
 
 
 def local_app(task: str = "") -> Any:
-    """Return this process's app that defines a task, else one with our broker, else None. A transport is told none."""
+    """Return this process's app that defines a task, else one with our broker, else None. kombu passes no app."""
     apps = known_apps()
     owners = [app for app in apps if find_task(app, task) is not None]
     return next(iter(owners or [app for app in apps if app.conf.broker_write_url == URL]), None)

@@ -100,7 +100,7 @@ class TaskJob(Job, abstract=True):
             return Delivery(self, message).run(context)
 
     def failed(self, error: Exception) -> None:
-        """Tell Celery of an end that the task's own process could not report."""
+        """Notify Celery of an end that the task's own process could not report."""
         kind = getattr(error, "kind", "")
         if kind not in (*_TIMED_OUT, *_LOST):
             return
@@ -139,7 +139,7 @@ class TaskJob(Job, abstract=True):
 
 
 class Delivery:
-    """One message in Celery's hands. Its request takes this for the pool."""
+    """One message, run by Celery's request, which uses this object as its pool."""
 
     def __init__(self, job: TaskJob, message: Message) -> None:
         """Have Celery decode the message. If it refuses, the task fails."""

@@ -104,7 +104,7 @@ class Import(Transfer):
             try:
                 while (delivery := self._channel.basic_get(queue)) is not None:
                     refused.append(received := self._channel.message_to_python(delivery))
-                    if self._take(queue, received):
+                    if self._import(queue, received):
                         refused.pop().ack()
                     yield
             finally:
@@ -112,7 +112,7 @@ class Import(Transfer):
                     received.requeue()
         self._count_the_rest()
 
-    def _take(self, queue: str, received: Any) -> bool:
+    def _import(self, queue: str, received: Any) -> bool:
         if received.errors or "task" not in received.headers or "id" not in received.headers:
             self.left[f"in {queue}: not readable as a task of task_protocol 2; leave a consumer there"] += 1
             return False
@@ -207,10 +207,10 @@ class Export(Transfer):
         self._revoked.refresh(self._store)
         for job_id in self._job_ids:
             if (job := self._store.job(job_id)) is not None and job.state in LIVE:
-                self._give(job)
+                self._export(job)
             yield
 
-    def _give(self, job: JobRecord) -> None:
+    def _export(self, job: JobRecord) -> None:
         if job.body.startswith(SEALED):
             self.left["encrypted; set the nodes' CALLBOARD_PAYLOAD_KEY"] += 1
         elif (message := message_of(job)) is None:

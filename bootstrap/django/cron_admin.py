@@ -206,7 +206,7 @@ def _has_moved(typed: list[Any], shown: list[Any]) -> bool:
                for new, old in zip(typed, shown, strict=True))
 
 
-def is_staffs(row: ScheduleRow) -> bool:
+def is_from_admin(row: ScheduleRow) -> bool:
     """Return True if the entry was made in the admin."""
     return row.program == PROGRAM and row.name.startswith(PREFIX)
 
@@ -246,9 +246,9 @@ def _shown(row: ScheduleRow, jobs: Collection[str], now_ms: int) -> Shown:
         except (CodecError, InvalidSchedule) as error:
             trouble = error.message
     unmasked = call_of(row.job) if masks().mask_call(call.job, call._asdict()) else None
-    if not trouble and is_staffs(row):
+    if not trouble and is_from_admin(row):
         trouble = _misfit(row, unmasked or call, jobs, secret=unmasked is not None)
-    return Shown(row, call, is_staffs(row), words, _at(row.fired_ms), _at(next_ms), trouble, unmasked)
+    return Shown(row, call, is_from_admin(row), words, _at(row.fired_ms), _at(next_ms), trouble, unmasked)
 
 
 def _misfit(row: ScheduleRow, call: CronCall, jobs: Collection[str], *, secret: bool) -> str:
@@ -297,10 +297,10 @@ class CronEntryAdmin(StoreAdmin):
                  ("act/", require_POST(self.action_view), "act"),
                  ("<path:object_id>/change/", self.change_view, "change"),
                  ("<path:object_id>/delete/", self.delete_view, "delete"))
-        return [path(route, self.guarded(self._telling(view)), name=f"callboard_cronentry_{name}")
+        return [path(route, self.guarded(self._showing_errors(view)), name=f"callboard_cronentry_{name}")
                 for route, view, name in views]
 
-    def _telling(self, view: Callable[..., Any]) -> Callable[..., Any]:
+    def _showing_errors(self, view: Callable[..., Any]) -> Callable[..., Any]:
         """Wrap a view so that store errors and outages appear as a message above the list."""
         @wraps(view)
         def wrapper(request: Any, **named: str) -> Any:
@@ -322,7 +322,7 @@ class CronEntryAdmin(StoreAdmin):
         try:
             store, jobs = callboard.driver().store, set(callable_names())
             now_ms = store.store_now_ms()
-            entries = [(self._for(request, _shown(row, jobs, now_ms)), self.url("change", quote(row.name)))
+            entries = [(self._redacted(request, _shown(row, jobs, now_ms)), self.url("change", quote(row.name)))
                        for row in store.schedules()]
         except QueueError as error:
             self.message_user(request, error.message, messages.ERROR)
@@ -330,7 +330,7 @@ class CronEntryAdmin(StoreAdmin):
                            actions=list(_ACTIONS.items()) if self.has_change_permission(request) else [],
                            **(extra_context or {}))
 
-    def _for(self, request: Any, shown: Shown) -> Shown:
+    def _redacted(self, request: Any, shown: Shown) -> Shown:
         """Hide arguments, and errors that may quote them, from users who may not see them."""
         if self.sees_arguments(request.user):
             return shown
@@ -353,7 +353,7 @@ class CronEntryAdmin(StoreAdmin):
         del form_url
         need(allowed=self.has_view_permission(request))
         row, jobs = _row(object_id), callable_names()
-        shown = self._for(request, _shown(row, jobs, callboard.driver().store.store_now_ms()))
+        shown = self._redacted(request, _shown(row, jobs, callboard.driver().store.store_now_ms()))
         context = {"entry": shown, "actions": list(_ACTIONS.items()) if self.has_change_permission(request) else [],
                    "deleting": shown.own and self.has_delete_permission(request) and self.url("delete", object_id),
                    **(extra_context or {})}
@@ -387,7 +387,7 @@ class CronEntryAdmin(StoreAdmin):
         """Ask for confirmation, then remove an entry that was made in the admin."""
         need(allowed=self.has_delete_permission(request))
         row = _row(object_id)
-        if not is_staffs(row):
+        if not is_from_admin(row):
             raise InvalidArgument(gettext("A program writes %s, and would bring it back: switch it off.")
                                   % row.name)
         if request.method != "POST":
@@ -424,6 +424,6 @@ class CronEntryAdmin(StoreAdmin):
             text = f"“{row.name}”: {gettext('Disabled') if action == 'off' else gettext('Enabled')}."
         self.log_change(request, CronEntry(row.name), text)
         self.message_user(request, text, messages.SUCCESS)
-        if action == "off" and not is_staffs(row):
+        if action == "off" and not is_from_admin(row):
             self.message_user(request, gettext("It stays off through deploys, unless the code gives it another name or "
                                                "cron expression: that makes a new entry."), messages.WARNING)

@@ -96,10 +96,10 @@ class KvOverlay:
 
     def over(self, asks: Sequence[Ask], found: Found) -> Found:
         """Merge the overlay into the result of a store read."""
-        return found._replace(entries=tuple(self._with_held(ask, entries, found.now_ms)
+        return found._replace(entries=tuple(self._merged(ask, entries, found.now_ms)
                                             for ask, entries in zip(asks, found.entries, strict=True)))
 
-    def _with_held(self, ask: Ask, stored: tuple[KvEntry, ...], now_ms: int) -> tuple[KvEntry, ...]:
+    def _merged(self, ask: Ask, stored: tuple[KvEntry, ...], now_ms: int) -> tuple[KvEntry, ...]:
         if isinstance(ask, Waiters):
             return stored
         entries = [entry for entry in stored if (ask.kind, entry.id) not in self._held]
@@ -144,7 +144,7 @@ class Left:
     """The writes that a replayed job would have made, across all stores it used.
 
     Attributes:
-        tell: Called with a message for each skipped write.
+        report: Called with a message for each skipped write.
         pushed: Jobs in push order, except those whose id the store already had.
         steps: The names of the steps that the replay ran.
         sent: Events, each as its recipient's id and its name.
@@ -152,7 +152,7 @@ class Left:
         on_reset: For each store, the function that empties its overlays.
     """
 
-    tell: Callable[[str], None]
+    report: Callable[[str], None]
     pushed: list[NewJob] = field(default_factory=list["NewJob"])
     steps: list[str] = field(default_factory=list[str])
     sent: list[tuple[str, str]] = field(default_factory=list[tuple[str, str]])
@@ -200,7 +200,7 @@ class _ReadOnlyStore:
         self._left.pushed += new
         for job in jobs:
             why = "" if job.id not in known else ": the store has a job of this id already"
-            self._left.tell(f"not pushed: {job.name} to {job.queue} ({job.id}){why}")
+            self._left.report(f"not pushed: {job.name} to {job.queue} ({job.id}){why}")
         return PushReceipt(tuple(job.id for job in jobs), len(new), notified=False)
 
     def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *,
@@ -214,7 +214,7 @@ class _ReadOnlyStore:
 
     def throttle(self, job_id: str, after_s: float) -> None:
         del job_id
-        self._left.tell(f"not delayed: other jobs with this job's keys, for {after_s:g} s")
+        self._left.report(f"not delayed: other jobs with this job's keys, for {after_s:g} s")
 
     def _refuse_pushed(self, job_ids: Sequence[str]) -> None:
         for job in self._left.pushed:
@@ -257,7 +257,7 @@ class _ReadOnlyStore:
             self.push([job for change in changes for job in change.jobs])
             return WriteResult((True,) * len(changes), 1, self._inner.store_now_ms())
         if len(changes) == 1 and _is_post(changes[0]):
-            self._left.tell("not posted: a message")
+            self._left.report("not posted: a message")
             self.push(changes[0].jobs)
             return WriteResult((True,), 1, self._inner.store_now_ms())
         if not all(map(is_of_a_run, changes)):
@@ -276,30 +276,30 @@ class _ReadOnlyStore:
             if isinstance(write, Put) and write.kind == STEP and isinstance(write.data, bytes):
                 self._report_done(write.list_name, write.data)
             elif not isinstance(write, Sweep) and write.kind == STATE and not write.id.endswith(SUFFIX):
-                self._left.tell(f"not saved: the state of {write.id!r}")
+                self._left.report(f"not saved: the state of {write.id!r}")
         for move in change.moves:
-            self._left.tell(f"not {'cancelled' if move.event is Event.CANCEL else 'retried'}: {move.job_id}")
+            self._left.report(f"not {'cancelled' if move.event is Event.CANCEL else 'retried'}: {move.job_id}")
         for mailbox_id, answer in events_in(change):
             if answer.result is None:
-                self._left.tell(f"not written: that the event {answer.name!r} of {mailbox_id} has not come in time")
+                self._left.report(f"not written: that the event {answer.name!r} of {mailbox_id} has not come in time")
             elif change.run is None:  # else the job takes an event
                 self._left.sent.append((mailbox_id, answer.name))
-                self._left.tell(f"not sent: the event {answer.name!r} to {mailbox_id}")
+                self._left.report(f"not sent: the event {answer.name!r} to {mailbox_id}")
 
     # Steps
 
     def _report_stored(self, page: KvEntry) -> None:
         for name in self._unseen(page.list_name, page.data):
             if added := History({name: b""}).added.names():
-                self._left.tell(f"not added: step {added[0]!r}, which an earlier attempt added to the workflow")
+                self._left.report(f"not added: step {added[0]!r}, which an earlier attempt added to the workflow")
             elif is_result(name):
-                self._left.tell(f"step {name!r} was done by an earlier attempt, and returns what it did then")
+                self._left.report(f"step {name!r} was done by an earlier attempt, and returns what it did then")
 
     def _report_done(self, job_id: str, page: bytes) -> None:
         for name in self._unseen(job_id, page):
             if is_result(name):  # an internal step's jobs are reported as pushes
                 self._left.steps.append(name)
-                self._left.tell(f"step {name!r} was done here, and is not remembered")
+                self._left.report(f"step {name!r} was done here, and is not remembered")
 
     def _unseen(self, job_id: str, page: bytes) -> list[str]:
         names = [name for name in steps_of(page) if (job_id, name) not in self._steps]

@@ -147,7 +147,7 @@ def assert_pushed(queue: Queue, job: JobLike, /, count: int | None = None, **arg
     if (count is None and found) or len(found) == count:
         return found
     times = "" if count is None else f" {count} times, but {len(found)} times"
-    raise AssertionError(f"{wanted} was not pushed{times}; {_what_was(everything, found)}")
+    raise AssertionError(f"{wanted} was not pushed{times}; {_describe_pushes(everything, found)}")
 
 
 def assert_not_pushed(queue: Queue, job: JobLike, /, **args: Any) -> None:
@@ -167,7 +167,7 @@ def assert_not_pushed(queue: Queue, job: JobLike, /, **args: Any) -> None:
     everything = _all(queue)
     found = list(filter(wanted.fits, everything))
     if found:
-        raise AssertionError(f"{wanted} was pushed {len(found)} times; {_what_was(everything, found)}")
+        raise AssertionError(f"{wanted} was pushed {len(found)} times; {_describe_pushes(everything, found)}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -251,7 +251,7 @@ def _equal(actual: object, wanted: object) -> bool:
         return False
 
 
-def _what_was(everything: list[PushedJob], found: list[PushedJob]) -> str:
+def _describe_pushes(everything: list[PushedJob], found: list[PushedJob]) -> str:
     if not everything:
         return "nothing was pushed"
     marked = [f"{job}   <- this" if job in found else str(job) for job in everything]

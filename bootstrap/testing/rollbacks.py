@@ -137,26 +137,26 @@ def _journal_of_sqlalchemy(connection: Any) -> _Journal:
 
 
 @contextmanager
-def statements_apart() -> Generator[None]:
+def isolated_statements() -> Generator[None]:
     """Let each statement fail independently, in the unbroken transactions that this thread has open."""
     with ExitStack() as stack:
         if uses_django() and sys.modules["django.conf"].settings.configured:
             for connection in sys.modules["django.db"].connections.all(initialized_only=True):
                 if connection.in_atomic_block and not connection.needs_rollback:
-                    apart = _Apart(connection)
-                    stack.callback(apart.forgive)
-                    stack.enter_context(connection.execute_wrapper(apart))
+                    wrapper = _StatementWrapper(connection)
+                    stack.callback(wrapper.clear_rollback_flag)
+                    stack.enter_context(connection.execute_wrapper(wrapper))
         yield
 
 
-class _Apart:
+class _StatementWrapper:
     """An execute wrapper for one connection."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
         self._depth = len(connection.savepoint_ids)
 
-    def forgive(self) -> None:
+    def clear_rollback_flag(self) -> None:
         """Clear the rollback flag that Django sets on the test's atomic block when the job has none of its own."""
         connection = self._connection
         if len(connection.savepoint_ids) == self._depth and not connection.closed_in_transaction:
@@ -164,7 +164,7 @@ class _Apart:
 
     def __call__(self, execute: Callable[..., Any], sql: Any, *more: Any) -> Any:
         """Execute a statement. Only PostgreSQL needs a savepoint, as it rejects all statements after a failed one."""
-        self.forgive()
+        self.clear_rollback_flag()
         connection = self._connection
         if (connection.vendor != "postgresql" or connection.needs_rollback
                 or any(connection.savepoint_ids[self._depth :]) or str(sql).startswith(_OF_SAVEPOINTS)):

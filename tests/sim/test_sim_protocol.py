@@ -55,7 +55,7 @@ def test_every_promise_holds_with_outlier_detection_under_the_other_loads(seed, 
 
 
 @pytest.mark.slow
-def test_the_faults_bite():
+def test_the_faults_take_effect():
     """A run in which nothing went wrong shows nothing."""
     happened = sum(map(happened_in, (*range(15), 32)), Counter())  # few seeds have a stale result
     needed = (
@@ -70,7 +70,7 @@ def test_the_faults_bite():
 
 
 @pytest.mark.slow
-def test_one_seed_is_one_story():
+def test_one_seed_gives_one_trace():
     """Also in another process, whose sets of strings have another order."""
     output = [subprocess.run([sys.executable, "-m", "callboard.testing.simulation", "--seeds", "3", "--steps", "1000",
                               "--story"], env={**os.environ, "PYTHONHASHSEED": str(order)}, capture_output=True,

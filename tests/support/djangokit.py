@@ -85,7 +85,7 @@ def environment(**more: str) -> dict[str, str]:
 
 @contextmanager
 def running(*command: str, folder: Path, env: dict[str, str], log: str) -> Iterator[subprocess.Popen[bytes]]:
-    """A program that goes on, told to stop at the end; what it says is in this file of the folder."""
+    """Run a program until the block ends. Its output goes to this file of the folder."""
     with (folder / log).open("ab") as file:
         process = subprocess.Popen(command, cwd=folder, env=env, stdout=file, stderr=file, start_new_session=True)
     try:

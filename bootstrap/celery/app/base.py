@@ -215,14 +215,14 @@ class Celery:
             name = options.get("name") or self.gen_task_name(function.__name__, function.__module__)
             declare(name, function.__module__, function.__doc__, positional_names(function, bool(options.get("bind"))))
             if self.finalized:
-                return self._made(name, function, options)
-            proxy = Proxy(cache(lambda: self._made(name, function, options)))
+                return self._get_or_create(name, function, options)
+            proxy = Proxy(cache(lambda: self._get_or_create(name, function, options)))
             self._waiting.append(proxy)
             return proxy
 
         return decorate(args[0]) if args else decorate
 
-    def _made(self, name: str, function: Callable[..., Any], options: Mapping[str, Any]) -> Task:
+    def _get_or_create(self, name: str, function: Callable[..., Any], options: Mapping[str, Any]) -> Task:
         """Return the task with this name, creating it if needed. The first definition wins, as in Celery."""
         present = self._tasks.get(name)
         if present is not None and origin_of(present.run) != origin_of(function):
@@ -446,7 +446,7 @@ def shared_task(*args: Callable[..., Any], **options: Any) -> Any:
         name = options.get("name") or (f"{module}.{function.__name__}" if not _is_script(module) else
                                        get_current_app().gen_task_name(function.__name__, module))
         declare(name, module, function.__doc__, positional_names(function, bool(options.get("bind"))))
-        apps.share(name, lambda app: app._made(name, function, options))  # noqa: SLF001 - as in app.task
+        apps.share(name, lambda app: app._get_or_create(name, function, options))  # noqa: SLF001 - as in app.task
         return Proxy(lambda: get_current_app().tasks[name])
 
     return decorate(args[0]) if args else decorate

@@ -62,13 +62,13 @@ class Control:
         task = self._app.tasks[task_name]
         changed = copy(task)
         changed.rate_limit = rate_limit or 0
-        key, wished = rate_key(task), rate_key(changed)
-        if destination or key is None or wished is None:
+        key, new_key = rate_key(task), rate_key(changed)
+        if destination or key is None or new_key is None:
             raise Unsupported(f"app.control.rate_limit is not supported for {task_name}: it changes the rate of a task "
                               "that has one, for all nodes; to add a rate or take it away, change the task")
         from callboard.control.commands import carry_out  # noqa: PLC0415 - keeps a producer's import fast
 
-        carry_out(default_queue().store, SetKeyLimit(key.name, *wished.limit))
+        carry_out(default_queue().store, SetKeyLimit(key.name, *new_key.limit))
 
     def __getattr__(self, name: str) -> NoReturn:
         """Raise Unsupported, with the remedy."""

@@ -24,7 +24,7 @@ _SHORT: Final = {"-A": "--app", "-Q": "--queues", "-c": "--concurrency", "-P": "
                  "-q": "--quiet", "-C": "--no-color", "-D": "--detach"}
 _SWITCHES: Final = re.compile(r"--(beat|(task-)?events|quiet|no-color|detach|skip-checks|without-.*|purge)")
 _SAME: Final = {"--include": "--app", "--logfile": "--log-file", "--max-tasks-per-child": "--recycle-jobs"}
-_NO_LIKE: Final = {
+_NO_EQUIVALENT: Final = {
     "--time-limit": "set task_time_limit", "--soft-time-limit": "set task_soft_time_limit",
     "--max-memory-per-child": "--recycle-rss-mb counts a worker process's growth, not "
                               "its size", "--autoscale": "see `callboard scale`",
@@ -81,7 +81,7 @@ def command(words: Sequence[str], is_module: IsModule, *, is_sure: bool) -> tupl
     if not ("--app" in flags and words[0].startswith("-")) and not (is_known and (flags or is_sure)):
         return None
     what = f"celery {action}" if is_known else "celery -A"
-    remarks = "".join(f"; for {flag}: {remark}" for flag, remark in _NO_LIKE.items() if flag in flags)
+    remarks = "".join(f"; for {flag}: {remark}" for flag, remark in _NO_EQUIVALENT.items() if flag in flags)
     if action == "worker":
         if "--concurrency" in flags and "--queues" not in flags:
             remarks += "; with --queue, a node serves only those that it names"

@@ -127,25 +127,25 @@ def _text(data: bytes) -> str:
 
 def _paths(root: Path, unread: dict[str, str]) -> Iterator[Path]:
     """Yield files in a stable order, skipping virtual environments and links to folders."""
-    def tell(error: OSError) -> None:
+    def record_error(error: OSError) -> None:
         unread[str(error.filename)] = f"{type(error).__name__}: {error}"
 
     if not root.is_dir():
         yield root
         return
     inside = root.resolve()
-    for name, folders, files in os.walk(root, onerror=tell):
+    for name, folders, files in os.walk(root, onerror=record_error):
         folder = Path(name)
         if folder != root and not _OF_ENVIRONMENTS.isdisjoint((*folders, *files)):
             folders.clear()
             continue
         folders[:] = sorted(one for one in folders if one not in _NOT_OF_PROJECTS)
         for path in (folder / one for one in folders):
-            if os.path.islink(path) and not _is_passed_over(path.resolve(), inside):  # noqa: PTH114 - as above
+            if os.path.islink(path) and not _can_skip(path.resolve(), inside):  # noqa: PTH114 - as above
                 unread[str(path)] = "it is a link to a folder elsewhere: check that one by itself"
         yield from (folder / one for one in sorted(files))
 
 
-def _is_passed_over(target: Path, inside: Path) -> bool:
+def _can_skip(target: Path, inside: Path) -> bool:
     """Return True if skipping a link to this folder misses nothing."""
     return target.is_relative_to(inside) or any(os.path.exists(target / one) for one in _OF_ENVIRONMENTS)  # noqa: PTH110 - as above

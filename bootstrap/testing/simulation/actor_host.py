@@ -68,13 +68,13 @@ class ActorHost(Mailbox):
 
     def put(self, envelope: Envelope[Any], /) -> None:
         super().put(envelope)
-        self._stir()
+        self._schedule()
 
     def put_later(self, delay_s: float, envelope: Envelope[Any]) -> None:
         super().put_later(delay_s, envelope)
-        self._stir()
+        self._schedule()
 
-    def _stir(self) -> None:
+    def _schedule(self) -> None:
         if self._busy:
             return
         self._busy = True
@@ -97,4 +97,4 @@ class ActorHost(Mailbox):
     def _alarm(self, at_s: float) -> None:
         if at_s == self._alarm_s:
             self._alarm_s = math.inf
-            self._stir()
+            self._schedule()

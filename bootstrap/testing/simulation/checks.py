@@ -21,7 +21,7 @@ from .entity_checks import EntityChecks
 from .limit_checks import LimitChecks
 from .outliers import Outage
 from .sleeper_checks import SleeperChecks
-from .snapshots import RowSnapshot, seen, touched
+from .snapshots import RowSnapshot, snapshot_of, touched
 from .workflow_checks import FlowChecks
 
 if TYPE_CHECKING:
@@ -85,10 +85,10 @@ class Checks:
         self.world.tell("CHECK", "VIOLATION", what)
         raise Violation(what)
 
-    def need(self, holds: object, what: str, *about: object) -> None:
+    def need(self, holds: object, what: str, *values: object) -> None:
         """Fail unless `holds`. `what` is formatted only on failure, since a run makes about 100,000 checks."""
         if not holds:
-            self.fail(what.format(*about))
+            self.fail(what.format(*values))
 
     # Observations of nodes
 
@@ -182,31 +182,31 @@ class Checks:
         except QueueError:
             self._compare(f"refused {call.name}", None)
             raise
-        self.after(caller, call.name, call.about, result)
+        self.after(caller, call.name, call.details, result)
         return result
 
-    def after(self, caller: str, name: str, about: Any, result: Any = None) -> None:
+    def after(self, caller: str, name: str, details: Any, result: Any = None) -> None:
         """Check an operation that the store has accepted."""
         if name in FENCED:
-            self._fenced(caller, name, about, result)
-            about = about[1]
+            self._fenced(caller, name, details, result)
+            details = details[1]
         if name == "add_steps" and result:
-            job, steps = about
+            job, steps = details
             row = self.rows[job.id]
             self.need((row.state, row.token) == (S.RUNNING, job.token), "{} adds steps, and runs no more", job.id)
             self.flows.added(job.id, steps)
         if name in {"beat", "open_session"}:
-            self.beats[about or result] = self.world.now
+            self.beats[details or result] = self.world.now
         if name in {"beat", "report", "open_session"}:
-            self._reported(about or result)
+            self._reported(details or result)
         if name == "open_session":
             self._nodes[result] = self.store._table.sessions[result].info.boot_id
         if name == "end_session":
-            self._ended(about[1])
+            self._ended(details[1])
         elif name == "close_session":
-            self.over.add(about)
+            self.over.add(details)
         given = {row.session for row in self._touched.values() if row.state in HELD}
-        changed = self._compare(name, about)
+        changed = self._compare(name, details)
         if changed or name in {"begin_term", "end_session", "open_session", "close_session"}:
             self.world.tell(caller, name, "; ".join(changed) or result)
             self._held()
@@ -218,10 +218,10 @@ class Checks:
         if not any(pool.slots for pool in self.store._table.sessions[session].pools.values()):
             self.stopping.add(session)
 
-    def _fenced(self, caller: str, name: str, about: Any, result: Any) -> None:
-        boot_id, detail = about
+    def _fenced(self, caller: str, name: str, details: Any, result: Any) -> None:
+        boot_id, argument = details
         fence = self.store.fence()
-        epoch = result if name == "begin_term" else detail[0] if name == "end_session" else detail
+        epoch = result if name == "begin_term" else argument[0] if name == "end_session" else argument
         if not isinstance(epoch, Epoch):
             raise TypeError(f"{name} tells no epoch: {epoch!r}")
         self.need(epoch == (fence.epoch, fence.owner), "{} accepted at {}, fence {}", name, epoch, fence)
@@ -239,16 +239,16 @@ class Checks:
         self.need(dead or self.world.now >= until_s, "session {} is ended, but may start jobs until {:.3f}",
                   session, until_s)
 
-    def _compare(self, name: str, about: Any) -> list[str]:
+    def _compare(self, name: str, details: Any) -> list[str]:
         table, rows, rule, newest = self.store._table.rows, self.rows, RULES.get(name), self.newest
         changed: list[str] = []
         for _, row in sorted(self._touched.items()):
             job_id = row.job.id
-            old, new = rows.get(job_id), seen(row)
+            old, new = rows.get(job_id), snapshot_of(row)
             if new == old:
                 continue
             changed.append(f"{job_id} {old.state.name if old else '-'}>{new.state.name}")
-            legal = rule is not None and rule(self, old, new, about, newest, job_id)
+            legal = rule is not None and rule(self, old, new, details, newest, job_id)
             self.need(legal, "{}: {} went from {} to {}", name, job_id, old, new)
             self.need(new.doubts <= 1, "{} is in doubt twice", job_id)
             self._unfinished += (new.state not in SETTLED) - (old is not None and old.state not in SETTLED)
@@ -314,25 +314,25 @@ class Checks:
         for view in self.store.sessions():
             self.need(view.held == 0, "session {} still holds {}", view.session, view.held)
         for row in self.store._table.rows.values():
-            job, seen = row.job, self.rows[row.job.id]
+            job, snapshot = row.job, self.rows[row.job.id]
             if job.name == FLOW_NAME:
                 continue  # nobody runs it
-            if seen.state is S.COMPLETED:
+            if snapshot.state is S.COMPLETED:
                 self.need(row.token in self.completed, "{} is completed, but no run with {} completed", job.id,
                           row.token)
-            if seen.state is S.FAILED and seen.losses < 3:
-                lost = seen.losses if seen.once else 0
-                self.need(seen.attempts + lost >= 1, "{} failed without attempt or losses", job.id)
+            if snapshot.state is S.FAILED and snapshot.losses < 3:
+                lost = snapshot.losses if snapshot.once else 0
+                self.need(snapshot.attempts + lost >= 1, "{} failed without attempt or losses", job.id)
             if job.name == "poison":
-                self.need(seen.state is not S.COMPLETED, "{} can't complete", job.id)
-            if job.name in {"ok", "quick", "long"} and seen.state is S.FAILED:
-                self.need(seen.losses >= 3, "{} failed, but was never lost three times", job.id)
+                self.need(snapshot.state is not S.COMPLETED, "{} can't complete", job.id)
+            if job.name in {"ok", "quick", "long"} and snapshot.state is S.FAILED:
+                self.need(snapshot.losses >= 3, "{} failed, but was never lost three times", job.id)
 
 
 # The changes that each operation may make
 
 
-def _kept(old: RowSnapshot, new: RowSnapshot) -> bool:
+def _same_counters(old: RowSnapshot, new: RowSnapshot) -> bool:
     return (old.attempts, old.losses, old.step, old.doubts) == (new.attempts, new.losses, new.step, new.doubts)
 
 
@@ -340,7 +340,7 @@ def _written(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any
     return old is None and new.state in {S.READY, S.DELAYED, S.WAITING} and (new.attempts, new.losses) == (0, 0)
 
 
-def _pushed(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _about: Any, newest: Token, job_id: str) -> bool:
+def _pushed(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _: Any, newest: Token, job_id: str) -> bool:
     if new.state is not S.RUNNING:
         return _written(checks, old, new)
     # Direct dispatch. Its conditions are checked against the rows, not the indexes that the store itself uses.
@@ -361,13 +361,13 @@ def _pushed(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _about: A
     silent_s = checks.world.now - checks.beats[new.session]
     checks.need(silent_s < SESSION_TTL_S / 2, "{} is given to a node that was silent for {} s", job_id, silent_s)
     others = [one for one in table.by_id if is_member(one) and one != job_id and flow_of(one) == flow_of(job_id)]
-    return not new.limited and not others and _kept(new, new._replace(attempts=0, losses=0, doubts=0))
+    return not new.limited and not others and _same_counters(new, new._replace(attempts=0, losses=0, doubts=0))
 
 
 def _moves(*allowed: tuple[JobState, JobState]) -> Callable[..., bool]:
     """Return the rule of an operation that makes one of these changes of state, and charges nothing."""
     def rule(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
-        return old is not None and (old.state, new.state) in allowed and _kept(old, new)
+        return old is not None and (old.state, new.state) in allowed and _same_counters(old, new)
 
     return rule
 
@@ -378,34 +378,34 @@ _woken = _moves((S.DELAYED, S.READY))
 _withdrawn = _moves((S.ASSIGNED, S.READY))
 
 
-def _advanced(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: Any, newest: Token,
+def _advanced(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, newest: Token,
               job_id: str) -> bool:
     if old is None:
         return False
     if not is_member(job_id):
         ends = {(S.WAITING, S.COMPLETED), (S.WAITING, S.FAILED), (S.FAILED, S.WAITING)}
-        return (old.state, new.state) in ends and _kept(old, new)
+        return (old.state, new.state) in ends and _same_counters(old, new)
     if old.state is S.WAITING and not old.limited and new.state in {S.READY, S.DELAYED}:
-        return _kept(old, new)
+        return _same_counters(old, new)
     if old.state in {S.COMPLETED, S.FAILED, S.CANCELLED} and new.state is S.WAITING:  # see `FlowChecks._check_rerun`
         checks.runs[job_id] = checks.handles[job_id] = 0
         return (new.attempts, new.losses, new.doubts) == (0, 0, 0)
     rule = _retried if old.state is S.FAILED else _cancelled
-    return rule(checks, old, new, about, newest, job_id)
+    return rule(checks, old, new, details, newest, job_id)
 
 
 def _admitted(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *_: Any) -> bool:
     change = {(S.WAITING, S.READY), (S.READY, S.WAITING), (S.DELAYED, S.WAITING)}
-    return old is not None and old.limited and (old.state, new.state) in change and _kept(old, new)
+    return old is not None and old.limited and (old.state, new.state) in change and _same_counters(old, new)
 
 
-def _assigned(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _about: Any, newest: Token, _id: str) -> bool:
+def _assigned(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _: Any, newest: Token, _id: str) -> bool:
     if old is None or new.token is None:
         return False
     checks.newest = max(checks.newest, new.token)
     fresh = new.token > newest and new.token not in checks.issued
     checks.issued.add(new.token)
-    return old.state is S.READY and new.state in HELD and fresh and _kept(old, new) and not new.started
+    return old.state is S.READY and new.state in HELD and fresh and _same_counters(old, new) and not new.started
 
 
 def _moved_and_assigned(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, *more: Any) -> bool:
@@ -419,16 +419,16 @@ def _moved_and_assigned(checks: Checks, old: RowSnapshot | None, new: RowSnapsho
             and (new == moved or _assigned(checks, moved, new, *more)))
 
 
-def _taken(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: Any, *_: Any) -> bool:
-    if old is None or old.token != new.token or not old.session == new.session == about:
+def _taken(_checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, *_: Any) -> bool:
+    if old is None or old.token != new.token or not old.session == new.session == details:
         return False
-    return (old.state, new.state) == (S.ASSIGNED, S.RUNNING) and _kept(old, new) and not new.started
+    return (old.state, new.state) == (S.ASSIGNED, S.RUNNING) and _same_counters(old, new) and not new.started
 
 
-def _marked(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: Any, _newest: Token, job_id: str) -> bool:
+def _marked(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, _: Token, job_id: str) -> bool:
     if old is None or old.state is not S.RUNNING or new != old._replace(started=True):
         return False
-    session, batch = about
+    session, batch = details
     named = old.session == session and any(held[1:] == (job_id, old.token) for held in batch)
     return named and (old.token in checks.starts or old.marked_first)
 
@@ -439,17 +439,17 @@ def _cut_off(checks: Checks, old: RowSnapshot, job_id: str) -> None:
         checks.handles[job_id] -= 1
 
 
-def _finished(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: Any, _newest: Token,
+def _finished(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, _newest: Token,
               job_id: str) -> bool:
-    kinds = [outcome.kind for outcome in about if old is not None and outcome.held[1:] == (job_id, old.token)]
+    kinds = [outcome.kind for outcome in details if old is not None and outcome.held[1:] == (job_id, old.token)]
     if old is None or not kinds:
         return False
     kind, cancelled = kinds[0], new.state is S.CANCELLED
     if kind is OutcomeKind.HANDED_BACK:
         _cut_off(checks, old, job_id)
-        return old.state in HELD and new.state in {S.READY, S.CANCELLED} and _kept(old, new)
+        return old.state in HELD and new.state in {S.READY, S.CANCELLED} and _same_counters(old, new)
     if kind is OutcomeKind.ASLEEP:
-        pardoned = cancelled or _kept(old._replace(losses=0, doubts=0), new)
+        pardoned = cancelled or _same_counters(old._replace(losses=0, doubts=0), new)
         return old.state is S.RUNNING and new.state in {S.DELAYED, S.READY, S.CANCELLED} and pardoned
     final = old.once and kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.LOST}
     attempt = (kind in CHARGES_ATTEMPT or (final and kind is OutcomeKind.SNOOZED)) and old.step is Step.HANDLE
@@ -469,32 +469,32 @@ def _finished(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: 
     return old.state is S.RUNNING and charged and ran and new.state in lands
 
 
-def _released(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, about: Any, _newest: Token,
+def _released(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, details: Any, _newest: Token,
               job_id: str) -> bool:
-    session = about[1] if isinstance(about, tuple) else about
+    session = details[1] if isinstance(details, tuple) else details
     if old is None or old.session != session:
         return False
     if old.state is S.ASSIGNED:
-        return new.state is S.READY and _kept(old, new)
+        return new.state is S.READY and _same_counters(old, new)
     if new.state is S.CANCELLED:  # its cancellation had been asked for
-        return old.state is S.RUNNING and _kept(old, new)
+        return old.state is S.RUNNING and _same_counters(old, new)
     if session in checks.stopping and not (old.once and old.started):
         checks.world.tell("CHECK", "goes back uncharged", job_id)
         _cut_off(checks, old, job_id)
-        return old.state is S.RUNNING and new.state is S.READY and _kept(old, new)
+        return old.state is S.RUNNING and new.state is S.READY and _same_counters(old, new)
     if not old.started:
         if not old.careful:
             checks.world.tell("CHECK", "is in doubt", job_id)
         back = old if old.careful else old._replace(doubts=1)
-        return old.state is S.RUNNING and new.state is S.READY and _kept(back, new)
+        return old.state is S.RUNNING and new.state is S.READY and _same_counters(back, new)
     # A job that is marked before its start may not have begun. All other marked jobs have.
     checks.need(old.token in checks.starts or old.marked_first, "{} never started, and is charged", job_id)
     lands = S.READY if old.losses < 2 and not old.once else S.FAILED
-    charged = _kept(old._replace(losses=old.losses + 1), new)
+    charged = _same_counters(old._replace(losses=old.losses + 1), new)
     return old.state is S.RUNNING and new.state is lands and charged
 
 
-def _retried(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _about: Any, _newest: Token,
+def _retried(checks: Checks, old: RowSnapshot | None, new: RowSnapshot, _details: Any, _newest: Token,
              job_id: str) -> bool:
     reset = (new.attempts, new.losses, new.doubts) == (0, 0, 0)
     checks.handles[job_id] = 0

@@ -53,12 +53,12 @@ def add_entry(node: NodeContext, job: TakenJob, store: JobStore) -> RunEnd:
             if world.chance(0.1):
                 return RunEnd(job.token, EndKind.ASLEEP, snooze_s=2.5)
             runs = [*state.decode_state(key, loaded.data).get(RUNS, ()), [job.id, *job.token]]
-            world.wait(node.children, Sleep(world.random.choice((0.0, 0.0, 0.05, 0.3))))
+            world.wait(node.subprocesses, Sleep(world.random.choice((0.0, 0.0, 0.05, 0.3))))
             if len(runs) % 9 == 0:
                 state.forget(store, key)  # as an operator, at the worst moment
             saving = (job.id, job.token), loaded, state.encode_state(key, {RUNS: runs}), b""
             if world.chance(0.05):
-                world.spawn(node.children, _late(node, partial(state.save, node.store, *saving)))
+                world.spawn(node.subprocesses, _late(node, partial(state.save, node.store, *saving)))
                 return RunEnd(job.token, EndKind.TIMED_OUT)
             state.save(store, *saving)
     except QueueError as error:

@@ -40,7 +40,7 @@ class LimitChecks:
         self.relieved = False
         self.specs: dict[str, KeySpec] = {}
         self._held: dict[str, set[str]] = defaultdict(set)
-        self._runs: dict[str, Token | None] = {}  # that have started in a child, and not ended
+        self._runs: dict[str, Token | None] = {}  # that have started in a worker process, and not ended
         self._starts: deque[tuple[int, str]] = deque()  # times and jobs, in the rate's latest period
         self._turn: Counter[str] = Counter()  # by tenant: jobs admitted by this operation
         self._turns: dict[str, int] = {}  # by waiting tenant: other jobs admitted since its last one

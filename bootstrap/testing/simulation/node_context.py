@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class NodeContext(Protocol):
-    """A node since its latest start. `children` keeps running while `main` is paused."""
+    """A node since its latest start. `subprocesses` keeps running while `main` is paused."""
 
     name: str
     info: NodeInfo
@@ -28,7 +28,7 @@ class NodeContext(Protocol):
     notifier: SimulatedNotifier
     checks: Checks
     main: Process
-    children: Process
+    subprocesses: Process
     heartbeat: Heartbeat
 
     def boot_s(self) -> float: ...

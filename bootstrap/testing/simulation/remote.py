@@ -31,7 +31,7 @@ class RemoteStore:
 
     def __init__(self, node: NodeContext) -> None:
         self._node, self._store, self._process, self._boot_id = node, node.store, node.main, node.info.boot_id
-        self._sure = node.world.chance(0.5)  # actors poll less if notifications are reliable
+        self._is_reliable = node.world.chance(0.5)  # actors poll less if notifications are reliable
         # as on SQLite
         self.characteristics = node.store.characteristics._replace(direct_dispatch=node.world.seed % 8 != 1)
         self.before: Callable[[str], None] | None = None
@@ -55,15 +55,15 @@ class RemoteStore:
         if self.before is not None:
             self.before(name)
         sent = [arg.copy() if isinstance(arg, list) else arg for arg in args]  # a duplicate must not see edits
-        about = self._about(name, sent)
+        details = self._details(name, sent)
         if name == "apply_changes" and any(args[1:]):  # fenced: a leader's write that assigns nothing
-            name, about = "round", (self._boot_id, args[1])
+            name, details = "round", (self._boot_id, args[1])
         elif name == "assign" and args[1].changes:
             name = "round"
-        call = ServerCall(self._node.store_server, name, partial(operation, *sent, **more), about)
+        call = ServerCall(self._node.store_server, name, partial(operation, *sent, **more), details)
         return self._node.world.wait(self._process, call)
 
-    def _about(self, name: str, args: list[Any]) -> Any:
+    def _details(self, name: str, args: list[Any]) -> Any:
         """Return the details of an operation that the checks need."""
         if name == "assign":
             self._node.checks.gives(self._boot_id, args[1])
@@ -91,7 +91,7 @@ class RemoteStore:
         self._store.notify(topic)
 
     def notifications_reliable(self) -> bool:
-        return self._sure
+        return self._is_reliable
 
 
 class RemoteLease:

@@ -50,7 +50,7 @@ class _Killed(Exception):
     """Raised when the job's worker process has died."""
 
 
-class _Far:
+class _StoreProxy:
     """A store proxy that turns each method call into a blocking simulated call."""
 
     def __init__(self, world: World, process: Process, server: Server, store: JobStore,
@@ -76,14 +76,14 @@ def run(node: NodeContext, job: TakenJob, alive: Callable[[], bool],
     ended, ends = Signal(), list[RunEnd | None]()
 
     def work() -> None:
-        store = cast("JobStore", _Far(node.world, node.children, node.store_server, node.store, alive))
+        store = cast("JobStore", _StoreProxy(node.world, node.subprocesses, node.store_server, node.store, alive))
         try:
             ends.append(code(node, job, store))
         except _Killed:
             ends.append(None)
         ended.notify()
 
-    node.world.begin(node.children, work)
+    node.world.begin(node.subprocesses, work)
     while not ends:
         yield Wait(ended, 60.0)
     return ends[0] if alive() else None
@@ -108,7 +108,7 @@ def _end_of(node: NodeContext, job: TakenJob) -> RunEnd:
     except Asleep as asleep:
         after_s = 0.0 if steps.sleeping is None else steps.sleeping.after_s
         checks.asleep(job.id, str(asleep), after_s)
-        world.wait(node.children, Sleep(world.random.choice((0.0, 0.0, 0.05, 0.5))))  # its `finally`
+        world.wait(node.subprocesses, Sleep(world.random.choice((0.0, 0.0, 0.05, 0.5))))  # its `finally`
         if world.chance(0.15):
             return RunEnd(job.token, EndKind.RAISED, ErrorRecord("ValueError", "planned"), retry_after_s=1.2)
         return RunEnd(job.token, EndKind.ASLEEP, snooze_s=after_s)
@@ -123,7 +123,7 @@ class Senders:
     def __init__(self, world: World, process: Process, server: Server, store: JobStore, rows: Mapping[str, RowSnapshot],
                  checks: SleeperChecks) -> None:
         self._world, self._process, self._rows, self._checks = world, process, rows, checks
-        self._store = cast("JobStore", _Far(world, process, server, store))
+        self._store = cast("JobStore", _StoreProxy(world, process, server, store))
 
     def begin(self, job_id: str) -> None:
         """Start sending the events of a job that was just pushed."""

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from callboard.backends.store.memory import MemoryStore
     from callboard.core.records import JobState, SessionId, Step, Token
 
-_SEEN = operator.attrgetter(
+_FIELDS = operator.attrgetter(
     "state", "token", "session", "attempts", "losses", "step", "doubts", "started_ms", "job.at_most_once",
     "limited",
 )
@@ -42,9 +42,9 @@ class RowSnapshot(NamedTuple):
         return self.careful or self.losses > 0
 
 
-def seen(row: JobRow) -> RowSnapshot:
+def snapshot_of(row: JobRow) -> RowSnapshot:
     """Take a snapshot of a row."""
-    *kept, started_ms, once, limited = _SEEN(row)
+    *kept, started_ms, once, limited = _FIELDS(row)
     return RowSnapshot._make([*kept, started_ms is not None, once, limited])
 
 

@@ -27,7 +27,7 @@ S = JobState
 OVER = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED})
 
 
-class Made(NamedTuple):
+class StepSpec(NamedTuple):
     """A step as its user wrote it."""
 
     after: set[str]
@@ -41,17 +41,17 @@ class FlowChecks:
     def __init__(self, store: MemoryStore, rows: Mapping[str, RowSnapshot], need: Callable[..., None]) -> None:
         """Take the current `rows` of all jobs, and `need`, which asserts a condition with a message."""
         self._store, self._rows, self._need = store, rows, need
-        self.offered: dict[str, dict[str, Made]] = {}
-        self.flows: dict[str, dict[str, Made]] = {}
+        self.offered: dict[str, dict[str, StepSpec]] = {}
+        self.flows: dict[str, dict[str, StepSpec]] = {}
         self._changed: list[tuple[str, RowSnapshot | None, RowSnapshot]] = []
         self._begun: set[str] = set()
-        self._off: dict[str, int] = {}  # cancelled workflows, with the number of their change feed entry
+        self._cancelled: dict[str, int] = {}  # cancelled workflows, with the number of their change feed entry
 
     # Observations
 
     def offer(self, flow: str, steps: Sequence[StepPlan]) -> None:
         """Record a workflow that a producer is about to push."""
-        self.offered[flow] = {step.name: _made(flow, step) for step in steps}
+        self.offered[flow] = {step.name: _spec_of(flow, step) for step in steps}
 
     def added(self, by: str, steps: Sequence[StepPlan]) -> None:
         """Record steps that a running job has added.
@@ -60,7 +60,7 @@ class FlowChecks:
         """
         flow = flow_of(by)
         mine = self.flows[flow]
-        new = {step.name: _made(flow, step) for step in steps if step.name not in mine}
+        new = {step.name: _spec_of(flow, step) for step in steps if step.name not in mine}
         name = step_of(by)[0].partition("~")[2]
         for step in mine.values():
             if name in step.after:
@@ -119,7 +119,7 @@ class FlowChecks:
         # which may have waited for its keys
         first = self._begun.isdisjoint(step.ids) and not self._rows[ids[0]].limited
         self._begun.update(ids)
-        known = flow in self._off and self._off[flow] not in self._store._table.feed
+        known = flow in self._cancelled and self._cancelled[flow] not in self._store._table.feed
         need(step.always or not known, "{} begins, and {} is cancelled", ids, flow)
         if step.always:
             open_ = [one for before in self._all_before(steps, name) for one in self._open(steps, before)]
@@ -139,7 +139,7 @@ class FlowChecks:
         if state is S.CANCELLED:
             numbers = (n for n, change in self._store._table.feed.items()
                        if (change.job_id, change.state) == (flow, state))
-            self._off.update((flow, n) for n in numbers)
+            self._cancelled.update((flow, n) for n in numbers)
         elif state is S.COMPLETED:
             self._need(set(states) <= {S.COMPLETED}, "{} is completed, but its jobs are {}", flow, states)
         elif state is S.FAILED:
@@ -168,14 +168,14 @@ class FlowChecks:
     def _state(self, job_id: str) -> JobState:
         return self._rows[job_id].state
 
-    def _undone(self, steps: dict[str, Made], name: str) -> list[str]:
+    def _undone(self, steps: dict[str, StepSpec], name: str) -> list[str]:
         """Return the jobs that block a step's dependents. A step without jobs is done when its dependencies are."""
         step = steps[name]
         if not step.ids:
             return [one for before in step.after for one in self._undone(steps, before)]
         return [one for one in step.ids if self._state(one) is not S.COMPLETED]
 
-    def _open(self, steps: dict[str, Made], name: str) -> list[str]:
+    def _open(self, steps: dict[str, StepSpec], name: str) -> list[str]:
         """Return a step's unfinished jobs, except those that wait for something that failed."""
         step = steps[name]
         if not step.ids:
@@ -185,13 +185,13 @@ class FlowChecks:
             live = [one for one in live if self._state(one) is not S.WAITING]
         return live
 
-    def _all_before(self, steps: dict[str, Made], name: str) -> set[str]:
+    def _all_before(self, steps: dict[str, StepSpec], name: str) -> set[str]:
         """Return a step's dependencies and, recursively, the dependencies of those that were cancelled."""
         after = steps[name].after
         cancelled = [one for one in after if S.CANCELLED in map(self._state, steps[one].ids)]
         return after.union(*(self._all_before(steps, one) for one in cancelled))
 
-    def _failed(self, steps: dict[str, Made], name: str) -> bool:
+    def _failed(self, steps: dict[str, StepSpec], name: str) -> bool:
         """Return True if a step can't complete in the current state."""
         step = steps[name]
         states = {self._state(one) for one in step.ids}
@@ -201,5 +201,6 @@ class FlowChecks:
         return blocked and (not states or S.WAITING in states)
 
 
-def _made(flow: str, step: StepPlan) -> Made:
-    return Made(set(step.after), step.always, tuple(step.job_id(flow, position) for position in range(len(step.jobs))))
+def _spec_of(flow: str, step: StepPlan) -> StepSpec:
+    ids = tuple(step.job_id(flow, position) for position in range(len(step.jobs)))
+    return StepSpec(set(step.after), step.always, ids)

@@ -19,7 +19,7 @@ logger = get_task_logger(__name__)
 
 def record(*words: object) -> None:
     """A line in a file that the test reads."""
-    with Path("told.txt").open("a") as file:
+    with Path("calls.txt").open("a") as file:
         file.write(" ".join(map(str, words)) + "\n")
 
 
@@ -68,7 +68,7 @@ def dies():
 @app.task(bind=True)
 def says(self):
     self.update_state(state="PROGRESS", meta={"current": 1, "total": 4})
-    Path("said").touch()
+    Path("started").touch()
     while not Path("go").exists():
         time.sleep(0.01)
     return {"headers": self.request.headers, "trace": self.request.trace, "parent": self.request.parent_id}

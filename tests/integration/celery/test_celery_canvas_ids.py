@@ -89,7 +89,7 @@ def test_a_task_is_revoked_by_its_own_id(queue):
     assert (AsyncResult("second").state, calls) == ("REVOKED", [])
 
 
-def test_a_request_says_where_its_task_stands(queue):
+def test_request_has_the_tasks_position_in_its_canvas(queue):
     result = ended(queue, who.si() | group(who.si(), who.si() | who.si()) | who.si())
     body, header, first = (one.get(timeout=0) for one in (result, result.parent, result.parent.parent))
     assert (body["id"], first["parent_id"], first["chord"]) == (result.id, None, None)
@@ -119,7 +119,7 @@ def test_a_link_gets_a_large_result(queue):
     assert calls == [100_000]
 
 
-def test_all_behind_a_failure_has_failed(queue):
+def test_tasks_after_a_failed_one_have_failed(queue):
     result = ended(queue, bad.s() | same.s() | same.s())
     assert [one.state for one in (result, result.parent, result.parent.parent)] == ["FAILURE"] * 3
     assert result.parent.get(timeout=0, propagate=False).args == ("no", 7)
@@ -160,7 +160,7 @@ def test_a_saved_group_is_restored_until_it_is_deleted(queue):
         GroupResult("none", [AsyncResult("unknown")]).save()
 
 
-def test_a_whole_stays_for_as_long_as_results_do(queue, monkeypatch):
+def test_canvas_is_retained_as_long_as_its_results(queue, monkeypatch):
     monkeypatch.setitem(app.conf, "result_expires", 500_000)
     record = queue.store.job(ended(queue, same.s(1) | same.s()).id)
     assert record.result_until_ms - record.finished_ms == 500_000_000

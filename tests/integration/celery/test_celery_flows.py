@@ -82,7 +82,7 @@ def test_errbacks_fire_for_each_task_and_links_for_the_last(queue, tmp_path):
     chord([add(1, 1), bad.s()], total.s().on_error(tasks.errback.s())).delay()
     chain(add(1, 1), add(1)).apply_async(link=add(10))
     testing.drain(queue)
-    assert sorted((tmp_path / "told.txt").read_text().splitlines()) == [
+    assert sorted((tmp_path / "calls.txt").read_text().splitlines()) == [
         "errback celery_app.total ChordError", "errback celery_flows.bad ZeroDivisionError"]
     assert 13 in [job.result for job in queue.jobs(name="celery_app.add")]
 
@@ -96,7 +96,7 @@ def test_each_task_has_its_own_options(queue):
     assert {flow_of(job.id) for job in (first, *others)} == {result.id}
 
 
-def test_a_whole_is_revoked(queue):
+def test_canvas_is_revoked(queue):
     result = (add(1, 1) | add(2)).apply_async(countdown=60)
     result.revoke()
     testing.drain(queue, delayed=True)
@@ -140,7 +140,7 @@ def test_a_queue_has_any_name(queue, name):
     assert served("celery", {name: {}}) == ["default", queue.job(result.id).queue]
 
 
-def test_the_tasks_that_each_app_has_answer_to_their_names(queue):
+def test_built_in_tasks_can_be_called_by_name(queue):
     send = tasks.app.send_task
     second, cleaned = send("celery.accumulate", (1, 2), {"index": 1}), send("celery.backend_cleanup")
     parts, unlock = send("celery.chunks", (add(), [(1, 2), (3, 4), (5, 6)], 2)), send("celery.chord_unlock", ("id",))

@@ -33,7 +33,7 @@ def queue(clock, tmp_path, monkeypatch):
 
 
 def recorded(tmp_path):
-    return (tmp_path / "told.txt").read_text().splitlines()
+    return (tmp_path / "calls.txt").read_text().splitlines()
 
 
 def test_a_call_is_a_job_and_its_result_comes_back(queue):

@@ -61,7 +61,7 @@ def block(begin: str) -> str:
     return found[1]
 
 
-def test_the_page_shows_what_it_says(shop: Place):
+def test_the_page_shows_the_commands_output(shop: Place):
     done = shop.run("celery", "check", "shop", COLUMNS="110")
     assert (done.out, done.code) == (block("output of: callboard celery check shop"), 1)
     found = json.loads(shop.run("celery", "check", "shop", "--json").out)

@@ -41,7 +41,7 @@ def queue(place):
 def test_tasks_run_as_on_a_worker(place, queue):
     with place.node("--queue", "default:2", "--queue", "reports", "--retry-after", "0", app="celery_app") as node:
         result = tasks.says.apply_async(headers={"trace": "abc"})
-        eventually((place.folder / "said").exists, WAIT_S, "the task runs")
+        eventually((place.folder / "started").exists, WAIT_S, "the task runs")
         eventually(lambda: result.state == "PROGRESS", WAIT_S, "its state is in the store")
         assert result.info == {"current": 1, "total": 4}
         assert queue.job(result.id).progress[0] == 0.25
@@ -61,7 +61,7 @@ def test_tasks_run_as_on_a_worker(place, queue):
         assert node.wait_event("job.output", line="routed")["queue"] == "reports"
         with pytest.raises(WorkerLostError, match="died"):
             tasks.dies.delay().get(timeout=WAIT_S)
-    output = (place.folder / "told.txt").read_text()
+    output = (place.folder / "calls.txt").read_text()
     assert "worker_process_init" in output
     assert output.count("on_failure WorkerLostError") == 1
 

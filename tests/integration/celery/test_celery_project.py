@@ -129,7 +129,7 @@ def test_a_node_serves_the_declared_queues_and_can_be_inspected(place):
     queue.close()
 
 
-def test_an_app_that_cant_be_asked_starts_no_node(place):
+def test_app_whose_settings_cant_be_read_starts_no_node(place):
     (place.folder / "broken.py").write_text(WAITING + "app.conf.task_routes = 'nowhere.router'\n")
     done = place.run("node", "--app", "broken")
     assert (done.code, "task_routes names 'nowhere.router'" in done.err) == (2, True), done
@@ -147,7 +147,7 @@ def test_two_stores_are_named(tmp_path):
             "s3cret" in message) == (True, True, False)
 
 
-def test_only_an_app_that_speaks_of_celery_is_asked_and_a_node_says_where_it_overlooked_one(tmp_path, monkeypatch):
+def test_only_apps_that_mention_celery_are_probed_and_a_missed_one_is_reported(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "above").mkdir()
     (tmp_path / "above" / "__init__.py").write_text("from .celery import app")

@@ -72,7 +72,7 @@ def ended(queue, whole, **options):
     (lambda: group(same.s(1) | same.s(), same.s(2)), [1, 2]), (lambda: chord([same.s(1)], same.s()), [1]),
     (lambda: group([]), []), (lambda: same.s("x" * 100_000), "x" * 100_000),
 ], ids=range(7))
-def test_the_result_and_what_waits_are_the_replacements(queue, make, expected):
+def test_replacement_takes_over_the_result_and_the_dependants(queue, make, expected):
     assert ended(queue, by.s(make()), link=log_call.s()).get(timeout=0) == expected
     assert calls == ["ran", expected]
     assert ended(queue, chord([by.s(make()), same.s(9)], same.s())).get(timeout=0) == [expected, 9]
@@ -104,7 +104,7 @@ def test_chord_addition_happens_once(queue):
     assert ended(queue, chord([adds.s(), same.s(9)], same.s())).get(timeout=0) == [0, 9, 1, 1, [2, 3]]
 
 
-def test_where_nothing_can_be_added_it_says_so(queue):
+def test_unsupported_chord_addition_is_refused(queue):
     assert isinstance(ended(queue, adds.s()).result, ValueError)
     assert isinstance(ended(queue, chord([adds.s(), same.s(1) | same.s()], same.s())).result, Unsupported)
 

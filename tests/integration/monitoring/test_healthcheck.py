@@ -1,4 +1,4 @@
-"""HealthChecker: what it tells, when, and that it goes on."""
+"""HealthChecker: its alerts, their times, and errors that it survives."""
 
 from __future__ import annotations
 

@@ -18,8 +18,8 @@ MANY = 1_500
 
 
 @callboard.job(max_attempts=1)
-def told(number: int) -> None:
-    """A job that works, but for odd luck."""
+def callback_job(number: int) -> None:
+    """Fail for a negative number."""
     if number < 0:
         raise ValueError("no negative numbers")
 
@@ -48,7 +48,7 @@ def test_a_callback_may_ask_the_pool(jobs):
     worker.pool.set_on_failed(lambda _job, _error: seen.put(worker.pool.stats()))
     with worker:
         for number, ended in ((1, (1, 0)), (-1, (1, 1))):
-            jobs.push(told.bind(number))
+            jobs.push(callback_job.bind(number))
             stats = seen.get(timeout=WAIT_S)
             assert (stats.status, stats.completed, stats.failed) == ("running", *ended)
 
@@ -57,10 +57,10 @@ def test_a_callback_may_ask_the_pool(jobs):
 def test_jobs_are_counted_without_a_callback_and_one_may_come_late(jobs):
     worker, seen = worker_of(jobs), queue.Queue()
     with worker:
-        jobs.push_many(told.bind(number) for number in (*range(20), -1))
+        jobs.push_many(callback_job.bind(number) for number in (*range(20), -1))
         eventually(lambda: (stats := worker.pool.stats()).completed == 20 and stats.failed == 1, WAIT_S, "all counted")
         worker.pool.set_on_completed(lambda job: seen.put(job.payload["number"]))
-        jobs.push(told.bind(21))
+        jobs.push(callback_job.bind(21))
         assert seen.get(timeout=WAIT_S) == 21
         assert worker.pool.stats().completed == 21
 
@@ -75,7 +75,7 @@ def test_callbacks_run_in_order_and_do_not_delay_jobs(jobs):
 
     worker.pool.set_on_completed(slow)
     with worker:
-        ids = jobs.push_many(told.bind(number) for number in range(MANY))
+        ids = jobs.push_many(callback_job.bind(number) for number in range(MANY))
         all_done(jobs, MANY)
         assert seen == []
         assert worker.pool.stats().status == "running"
@@ -87,7 +87,7 @@ def test_stop_waits_for_callbacks_no_longer_than_its_grace_and_they_go_on(jobs):
     worker, seen, go_on = worker_of(jobs, stop_grace=0.5), queue.Queue(), threading.Event()
     worker.pool.set_on_completed(lambda job: (go_on.wait(WAIT_S), seen.put(job.payload)))
     with worker:
-        jobs.push_many(told.bind(number) for number in range(2))
+        jobs.push_many(callback_job.bind(number) for number in range(2))
         all_done(jobs, 2)
     assert seen.empty()
     go_on.set()
@@ -99,11 +99,11 @@ def test_a_callback_may_stop_the_worker(jobs):
     worker, seen = worker_of(jobs), queue.Queue()
     worker.pool.set_on_completed(lambda job: (worker.stop(), seen.put(job.payload)))
     worker.start()
-    jobs.push(told.bind(1))
+    jobs.push(callback_job.bind(1))
     assert seen.get(timeout=WAIT_S) == {"number": 1}
     assert worker.pool.stats().status == "stopped"
     with worker:  # and it can be started again
-        jobs.push(told.bind(2))
+        jobs.push(callback_job.bind(2))
         assert seen.get(timeout=WAIT_S) == {"number": 2}
 
 
@@ -113,7 +113,7 @@ def test_a_node_does_not_wait_for_a_program_that_does_not_read(tmp_path):
     go_on, seen = threading.Event(), []
     node = ProcessNode(worker_of(jobs).node_settings(), lambda line: (go_on.wait(WAIT_S), seen.append(line["job"])))
     node.start()
-    ids = jobs.push_many(told.bind(number) for number in range(MANY))
+    ids = jobs.push_many(callback_job.bind(number) for number in range(MANY))
     all_done(jobs, MANY)
     assert seen == []
     go_on.set()

@@ -1,4 +1,4 @@
-"""A program whose jobs are in the module that is run: its node finds them, however Python was told to run it."""
+"""A program whose jobs are in the module that is run: its node finds them, however it was started."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_the_node_finds_the_jobs_of_the_main_module(tmp_path, message, file, how
 
 @pytest.mark.slow
 def test_program_without_a_main_guard_fails_instead_of_spawning_forever(tmp_path):
-    """The node imports the program to know its jobs, and so comes by what starts a node."""
+    """The node imports the program to know its jobs, and so reaches the code that starts a node."""
     guarded, _, starts = PROGRAM.format(how="").partition('if __name__ == "__main__":\n')
     (tmp_path / "porter.py").write_text(f"open('imports', 'a').write('.')\n{guarded}{textwrap.dedent(starts)}")
     (tmp_path / "imports").touch()

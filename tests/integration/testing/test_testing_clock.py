@@ -118,7 +118,7 @@ def test_a_job_may_advance_the_clock_itself():
     assert [run.name for run in report.completed] == ["clock_slow", "ClockBeat", "ClockBeat"]
 
 
-def test_entries_at_jobs_fire_as_on_a_node():
+def test_cron_entries_of_jobs_fire_as_on_a_node():
     clock = testing.FakeClock(datetime(2026, 1, 5, 8, 30, tzinfo=UTC))
     queue, without = testing.memory_queue(clock), testing.memory_queue(clock, cron=False)
 

@@ -313,7 +313,7 @@ def test_the_test_s_own_end_passes_through_and_the_job_waits_again(queue: callbo
     assert (record.state, record.attempts, record.losses) == (JobState.READY, 0, 0)
 
 
-def test_a_job_that_exits_fails_as_it_would_in_a_child(queue: callboard.Queue):
+def test_a_job_that_exits_fails_as_in_a_worker_process(queue: callboard.Queue):
     @callboard.job(name="drain_exits", max_attempts=1)
     def exits() -> None:
         raise SystemExit(3)
@@ -344,7 +344,7 @@ def test_async_jobs_run_within_a_running_loop():
     assert [run.error.message for run in report.failed if run.error is not None] == ["async"]
 
 
-def test_a_body_that_is_none_fails_for_good(queue: callboard.Queue):
+def test_unreadable_body_fails_permanently(queue: callboard.Queue):
     queue.store.push([NewJob("hostile", "drain_record", "default", b"\xc1")])
     (run,) = testing.drain(queue).failed
     assert (run.id, run.arguments, run.error is None) == ("hostile", {}, False)
@@ -365,7 +365,7 @@ def test_a_full_queue_says_so():
         queue.push(drain_record.bind("b"))
 
 
-def test_as_default_stands_for_the_default_queue_and_only_meanwhile(queue: callboard.Queue,
+def test_as_default_applies_only_within_its_block(queue: callboard.Queue,
                                                                     monkeypatch: pytest.MonkeyPatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("QUEUE_DRIVER", "memory")

@@ -83,7 +83,7 @@ class Admin(TestCase):
             text = self.client.get(f"/admin/callboard/job/{page}").content.decode()
             self.assertEqual([word in text for word in ("hunter2", "k-4711", "v-4711")], [False, False, True], page)
 
-    def test_an_order_on_the_board_behind_a_port(self):
+    def test_dashboard_command_works_behind_a_port(self):
         """The site's own settings say which hosts are its own."""
         self.sign_in("change_job")
         board = callboard.web.app(f"memory://{uuid.uuid4().hex}", login=django_board._login)
@@ -111,7 +111,7 @@ class Admin(TestCase):
         self.assertContains(page, 'data-colour="red"')
         self.assertContains(self.client.get("/admin/callboard/job/board/jobs.csv?q=state:ready"), "admin_ship", count=3)
 
-    def test_many_have_pages(self):
+    def test_long_list_is_paged(self):
         self.sign_in("view_job")
         self.queue.push_many([tasks.shelve.bind(number) for number in range(150)])
         page = self.client.get("/admin/callboard/job/?name=shelve")

@@ -32,7 +32,7 @@ class Bulk(TestCase):
         task = tasks.add.get_result(results[2].id).task
         self.assertEqual((task.queue_name, task.priority, enqueue_many(tasks.add, [])), ("slow", 2, []))
 
-    def test_one_that_is_wrong_keeps_all_out(self):
+    def test_one_invalid_call_enqueues_none(self):
         for wrong in ((), (object(),), {"c": 1}, 5, "ab"):
             with self.assertRaises(TypeError):
                 enqueue_many(tasks.add, [*[(1,)] * 600, wrong])

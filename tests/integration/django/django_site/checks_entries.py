@@ -1,4 +1,4 @@
-"""Cron entries: in the project's time zone, and in the hands of staff."""
+"""Cron entries: in the project's time zone, and edited by staff."""
 # ruff: noqa: PT009 - Django runs these, not pytest
 
 from datetime import UTC, datetime
@@ -44,7 +44,7 @@ def debounced():
 
 class Zones(TestCase):
     @override_settings(TIME_ZONE="Europe/Berlin")
-    def test_a_line_that_names_no_zone_is_in_the_project_s(self):
+    def test_cron_expression_defaults_to_the_projects_zone(self):
         self.assertEqual([entry.timezone for entry in registry.spec("entries_code").cron],
                          ["Europe/Berlin", "Europe/Berlin", "UTC"])
 
@@ -103,7 +103,7 @@ class Entries(TestCase):
         self.assertContains(self.client.get("/admin/"), f"{OWN}change/")
         self.assertContains(self.client.get(f"{OWN}change/", follow=True), "Perhaps it was deleted")
 
-    def test_one_that_is_off_runs_now_and_at_no_tick(self):
+    def test_paused_entry_runs_on_demand_only(self):
         self.save(enabled="")
         self.assertContains(self.run_action("run"), "has pushed the job")
         self.assertEqual(len(self.ran_within(48)), 1)
@@ -133,7 +133,7 @@ class Entries(TestCase):
         self.ran_within(1)
         self.assertEqual(tasks.add.get_result(testing.pushed(self.queue)[0].id).return_value, 5)
 
-    def test_one_of_celery_s_tasks_goes_by_the_routes_of_its_day(self):
+    def test_celery_entry_follows_the_current_routes(self):
         app = Celery("entries", task_routes={"entries.*": {"queue": "before"}})
         app.task(name="entries.add")(lambda a, b: calls.append(a + b))
         for own in ("celery.starmap", "admin:celery"):

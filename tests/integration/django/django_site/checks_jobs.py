@@ -42,7 +42,7 @@ class Arguments(SimpleTestCase):
             type("Print", (callboard.Job,), {"__annotations__": {"book": Book}, "__module__": __name__,
                                              "handle": lambda _: None})
 
-    def test_a_job_that_can_take_the_key_is_none_of_these(self):
+    def test_job_that_accepts_a_primary_key_is_not_refused(self):
         jobs = Registry()
         jobs.refuse_rows(Model)
         for function in (key, key_or_row, by_key(row)):

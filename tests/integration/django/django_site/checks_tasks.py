@@ -69,7 +69,7 @@ class Enqueued(WithQueue):
                 tasks.add.enqueue(*args, **kwargs)
         self.assertEqual(list(self.queue.jobs()), [])
 
-    def test_ids_of_others_are_none_of_tasks(self):
+    def test_ids_of_other_jobs_have_no_task_result(self):
         for job_id in ("123", "", callboard.driver().push(tasks.shelve.bind(1))):
             with self.assertRaises(task_api.TaskResultDoesNotExist):
                 tasks.add.get_result(job_id)
@@ -163,7 +163,7 @@ class Ran(WithQueue):
     def test_a_large_result_is_kept(self):
         self.assertEqual(self.ran(tasks.much.enqueue(100_000)).return_value, "x" * 100_000)
 
-    def test_a_result_that_is_not_kept_is_no_none(self):
+    def test_lost_result_raises_instead_of_being_none(self):
         result = self.ran(tasks.much.enqueue(64 << 20))
         self.assertEqual(result.status, SUCCESSFUL)
         with self.assertRaisesMessage(ValueError, "the limit is 67,108,864"):

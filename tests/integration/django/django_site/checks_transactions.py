@@ -84,7 +84,7 @@ class Pushes(TransactionTestCase):
             tasks.shelve.push("no number")
         self.assertEqual(self.waiting(), [])
 
-    def test_awaited_ones_belong_to_it_too(self):
+    def test_async_pushes_join_the_transaction(self):
         async def push():
             await tasks.shelve.apush(1)
             await self.queue.alater(0, tasks.shelve.bind(2))
@@ -97,7 +97,7 @@ class Pushes(TransactionTestCase):
                 transaction.set_rollback(rolled_back)
             self.assertEqual(len(self.waiting()), 0 if rolled_back else 4)
 
-    def test_those_of_no_transaction_leave_django_s_thread_to_others(self):
+    def test_async_pushes_outside_a_transaction_do_not_block_djangos_thread(self):
         threads, push = [], self.queue.store.push
 
         def record(jobs):

@@ -1,4 +1,4 @@
-"""`callboard celery check` follows names as Python does, and tells what would fail only when it runs."""
+"""`callboard celery check` follows names as Python does, and reports what would fail only when it runs."""
 
 from __future__ import annotations
 

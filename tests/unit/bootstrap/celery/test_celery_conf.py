@@ -1,4 +1,4 @@
-"""`app.conf` as packages read it, what an app tells of settings, and the app's other parts."""
+"""`app.conf` as packages read it, an app's warnings about settings, and the app's other parts."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from callboard.celery.exceptions import NotKept, Unsupported
 from callboard.celery.node_settings import of_app
 from callboard.celery.rates import rate_key
 from callboard.celery.settings import DEFAULTS, SETTINGS, Settings, setting_of
-from callboard.celery.worker import begin_child
+from callboard.celery.worker import start_process
 
 
 @pytest.fixture
@@ -68,7 +68,7 @@ def test_a_setting_that_is_unknown_or_differs_is_named(app, name, value, message
         app.conf[name] = value
 
 
-def test_settings_of_flask_and_of_connections_are_taken_without_a_word(app):
+def test_settings_of_flask_and_of_connections_cause_no_warning(app):
     with warnings.catch_warnings(action="error"):
         app.conf.update(SECURITY_PASSWORD_SALT="x", CACHE_TYPE="simple", worker_direct=False,  # noqa: S106 - a test's
                         broker_transport_options={"master_name": "main", "sentinel_kwargs": {}},
@@ -193,13 +193,13 @@ def test_the_rate_of_a_task_that_has_one_is_changed(app):
                 app.control.rate_limit(name, rate, destination=nodes)
 
 
-def test_app_is_signalled_for_each_child(app, monkeypatch, tmp_path):
+def test_app_is_signalled_for_each_worker_process(app, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)  # receivers of other tests' apps write files
     calls = []
     monkeypatch.setattr(apps, "all", lambda: [app])
     app.on_after_fork.connect(lambda sender, **_: calls.append(sender), weak=False)
     app.finalize()
-    begin_child()
+    start_process()
     assert calls == [app]
 
 

@@ -17,7 +17,7 @@ CALLS: list[tuple[object, ...]] = []
 
 
 class Telling(Task):
-    """Writes down what it is told."""
+    """Records the calls of its handlers."""
 
     def before_start(self, task_id, args, kwargs):
         CALLS.append(("before_start", args, kwargs))
@@ -172,7 +172,7 @@ def test_task_can_choose_its_own_outcome(app):
     assert [what for what, *_ in CALLS] == ["before_start", "before_start"]
 
 
-def test_signals_tell_of_each_run(app, add):
+def test_signals_are_sent_for_each_run(app, add):
     calls = []
 
     def receive(sender=None, signal=None, **named):

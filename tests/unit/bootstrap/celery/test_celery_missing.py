@@ -40,6 +40,6 @@ def test_existing_names_import_and_patch_as_usual():
         assert import_module("callboard.celery.result").AsyncResult("1").get() == 3
 
 
-def test_other_packages_keep_pythons_words():
+def test_other_packages_keep_pythons_messages():
     with pytest.raises(ModuleNotFoundError, match=r"^No module named 'callboard\.celeryx'$"):
         import_module("callboard.celeryx")

@@ -82,7 +82,7 @@ def test_unneeded_setting_changes_nothing():
     (crontab(0, 0, day_of_month="1-7,15-21"), "0 0 1,2,3,4,5,6,7,15,16,17,18,19,20,21 * *"),
     (crontab(minute=[0, 30]), "0,30 * * * *"), (crontab.from_string("5 4 * * 1"), "5 4 * * 1"),
 ])
-def test_a_crontab_is_a_cron_line(given, line):
+def test_a_crontab_is_a_cron_expression(given, line):
     assert given.line == line
 
 
@@ -111,7 +111,7 @@ def test_a_schedule_that_cant_be_read_says_so(make):
         make()
 
 
-def test_the_sun_is_refused():
+def test_solar_schedule_is_refused():
     with pytest.raises(Unsupported, match=r"solar\(\)"):
         solar("sunset", 1, 2)
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from .node_context import NodeContext
     from .world import Activity
 
-AHEAD = 3
+PREFETCH = 3
 """The number of jobs to prefetch, unless the Worker asks for none."""
 
 
@@ -35,24 +35,24 @@ class Host:
     def start(self, on_progress: object = None) -> tuple[JobSpec, ...]:  # noqa: ARG002 - it takes no time
         return ()
 
-    def executor(self, pool: str, slots: int) -> Children:
+    def executor(self, pool: str, slots: int) -> SimulatedExecutor:
         del pool
-        return Children(self._node, slots)
+        return SimulatedExecutor(self._node, slots)
 
     def stop(self) -> None:
-        self._node.children.kill()
+        self._node.subprocesses.kill()
 
 
-class Children:
+class SimulatedExecutor:
     """An executor that starts jobs in arrival order while the lease lasts."""
 
     def __init__(self, node: NodeContext, slots: int) -> None:
-        self._node, self._world, self._main, self._process = node, node.world, node.main, node.children
+        self._node, self._world, self._main, self._process = node, node.world, node.main, node.subprocesses
         self._slots = slots
         self._lease_s = -math.inf
         self._holding = False
         self._backlog: dict[Token, TakenJob] = {}
-        self._kept: dict[Token, TakenJob] = {}  # jobs with a reserved slot, until their start is marked
+        self._awaiting_mark: dict[Token, TakenJob] = {}  # jobs with a reserved slot, until their start is marked
         self._admitted: set[Token] = set()
         self._running: dict[Token, RunningJob] = {}
         self._following: set[Token] = set()  # all but the first token of each assignment
@@ -75,11 +75,11 @@ class Children:
         self._process.do(self._fill)
 
     def admit(self, tokens: Sequence[Token], refused: Sequence[Token] = ()) -> None:
-        self._admitted.update(token for token in tokens if token in self._kept)
-        self._drop([token for token in refused if token in self._kept], EndKind.NOT_STARTED)
+        self._admitted.update(token for token in tokens if token in self._awaiting_mark)
+        self._drop([token for token in refused if token in self._awaiting_mark], EndKind.NOT_STARTED)
 
     def capacity(self, ahead_s: float) -> int:
-        return 0 if self._holding else self._slots + (AHEAD if ahead_s else 0)
+        return 0 if self._holding else self._slots + (PREFETCH if ahead_s else 0)
 
     def readiness(self) -> Readiness:
         return Readiness(self._slots, self._slots)
@@ -107,35 +107,35 @@ class Children:
         return tuple(self._running.values())
 
     def abandon(self) -> int:
-        dropped = len(self._backlog) + len(self._kept) + len(self._running)
-        for held in (self._backlog, self._kept, self._admitted, self._running):
+        dropped = len(self._backlog) + len(self._awaiting_mark) + len(self._running)
+        for held in (self._backlog, self._awaiting_mark, self._admitted, self._running):
             held.clear()
         return dropped
 
     def hold(self) -> None:
         self._holding = True
-        self._drop([*self._backlog, *self._kept], EndKind.NOT_STARTED)
+        self._drop([*self._backlog, *self._awaiting_mark], EndKind.NOT_STARTED)
 
     def stop(self, deadline_boot_s: float) -> None:
         self.hold()
         while self._running and self._node.boot_s() < deadline_boot_s:
             self._world.wait(self._main, Sleep(0.1))
         self._drop(self._running, EndKind.INTERRUPTED)
-        self._tell()
+        self._report()
 
-    # In the children
+    # In the worker processes
 
     def _fill(self) -> None:
         """Start admitted jobs and fill free slots. A job whose start must be marked first only reserves its slot."""
-        for token in [token for token in self._kept if token in self._admitted]:
+        for token in [token for token in self._awaiting_mark if token in self._admitted]:
             self._admitted.remove(token)
-            self._start(self._kept.pop(token))
-        while self._backlog and len(self._running) + len(self._kept) < self._slots:
+            self._start(self._awaiting_mark.pop(token))
+        while self._backlog and len(self._running) + len(self._awaiting_mark) < self._slots:
             job = self._backlog.pop(next(iter(self._backlog)))
             if job.careful:
-                self._kept[job.token] = job
+                self._awaiting_mark[job.token] = job
                 self._reserved.append(job.token)
-                self._tell_soon()
+                self._report_soon()
             else:
                 self._start(job)
 
@@ -164,18 +164,18 @@ class Children:
         """End these jobs now, whether they are waiting or running."""
         for token in tuple(tokens):
             self._admitted.discard(token)
-            if self._backlog.pop(token, None) or self._kept.pop(token, None) or self._running.pop(token, None):
+            if self._backlog.pop(token, None) or self._awaiting_mark.pop(token, None) or self._running.pop(token, None):
                 self._end(RunEnd(token, kind))
         self._process.do(self._fill)
 
     def _end(self, end: RunEnd) -> None:
         self._ends.append(end)
-        self._tell_soon()
+        self._report_soon()
 
-    def _tell_soon(self) -> None:
-        self._world.timer(self._main, self._world.lag(), self._tell)
+    def _report_soon(self) -> None:
+        self._world.timer(self._main, self._world.lag(), self._report)
 
-    def _tell(self) -> None:
+    def _report(self) -> None:
         """Deliver reports as the executor's thread would, which pauses with the node's process."""
         ends, self._ends, reserved, self._reserved = self._ends, [], self._reserved, []
         if ends:
