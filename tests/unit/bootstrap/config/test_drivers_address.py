@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from callboard import connections
 from callboard.config.drivers import redis_address
 from callboard.core.errors import InvalidArgument
 
@@ -37,3 +38,13 @@ def test_any_password_survives(password):
 def test_a_wrong_number_names_its_variable(name, text):
     with pytest.raises(InvalidArgument, match=name):
         redis_address({name: text})
+
+
+@pytest.mark.parametrize(("name", "start"), [("redis", "redis://"), ("database", "sqlite:///")])
+def test_each_driver_takes_its_own_default_queue(monkeypatch, name, start):
+    monkeypatch.setenv("QUEUE_DATABASE_CONNECTION", "sqlite:///jobs.db")
+    monkeypatch.setenv("QUEUE_REDIS_QUEUE", "of-redis")
+    monkeypatch.setenv("QUEUE_DATABASE_QUEUE", "of-database")
+    monkeypatch.setattr(connections, "connect", lambda url, queue: (url[:len(start)], queue))
+    assert connections.driver(name) == (start, f"of-{name}")
+    assert connections.driver(name, queue="given") == (start, "given")
