@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.cluster.counters import KIND, SENT, TOPIC, Damaged, counter_of, fields
-from callboard.core.codec import encode
+from callboard.core.cluster.counters import KIND, SENT, TOPIC, Damaged, counter_of
+from callboard.core.codec import decode_or_none, encode
 from callboard.core.kv.values import NUMBER_MAX, ByIds, Change, Expect, InList, Put, Sweep
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ def sending(message: bytes, entries: Sequence[KvEntry], now_ms: int) -> Change:
 
 
 def _stretches(entry: KvEntry) -> list[Segment]:
-    match fields(entry):
+    match decode_or_none(entry.data):
         case [_, [*listed], *_]:
             return [_stretch(one) for one in listed]
         case _:

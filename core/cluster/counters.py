@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.cluster.fencing import next_number
-from callboard.core.codec import decode, encode
-from callboard.core.errors import ClusterUnavailable, CodecError
+from callboard.core.codec import decode_or_none, encode
+from callboard.core.errors import ClusterUnavailable
 from callboard.core.kv.values import ABSENT, ByIds, Change, Expect, Put
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ def head_of(entries: Sequence[KvEntry]) -> Head:
     by_id = {entry.id: entry for entry in entries}
     if not by_id.keys() >= {ID, TERMS, LOCKS}:
         raise Damaged("the cluster's id or numbers were deleted")
-    match fields(by_id[ID]):
+    match decode_or_none(by_id[ID].data):
         case [str(cluster_id), *_] if cluster_id:
             changed = by_id[CHANGED].version if CHANGED in by_id else ABSENT
             return Head(cluster_id, counter_of(by_id[TERMS]), counter_of(by_id[LOCKS]), changed)
@@ -98,17 +98,8 @@ def counter_of(entry: KvEntry) -> Counter:
     Raises:
         Damaged: It does not.
     """
-    match fields(entry):
+    match decode_or_none(entry.data):
         case [int(last), *_] if 0 <= last < NUMBER_MAX:
             return Counter(entry.id, entry.version, last)
         case _:
             raise Damaged("the cluster's numbers are damaged")
-
-
-def fields(entry: KvEntry) -> list[Any]:
-    """Decode an entry's data as a list. Return an empty list if it is anything else."""
-    try:
-        value = decode(entry.data)
-    except CodecError:
-        return []
-    return list(cast("Sequence[Any]", value)) if isinstance(value, list) else []

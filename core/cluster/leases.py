@@ -9,8 +9,8 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.cluster.counters import NUMBER_MAX, TOPIC, TOUCH, fields
-from callboard.core.codec import encode
+from callboard.core.cluster.counters import NUMBER_MAX, TOPIC, TOUCH
+from callboard.core.codec import decode_or_none, encode
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, Put
 from callboard.core.records import LockToken, Term
 
@@ -63,7 +63,7 @@ class Lease(NamedTuple):
 
 def lease_of(entry: KvEntry) -> Lease | None:
     """Decode a lease's entry, or return None if it is malformed."""
-    match fields(entry):
+    match decode_or_none(entry.data):
         case [float(ttl_s), str(machine), *what]:
             return Lease(ttl_s, machine, what)
         case _:

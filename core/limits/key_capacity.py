@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.codec import decode, encode
-from callboard.core.errors import CodecError
+from callboard.core.codec import decode_or_none, encode
 from callboard.core.limits.key_spec import COST_MAX
 from callboard.core.limits.loaded_keys import LoadedKeys
 from callboard.core.limits.permits import PENDING
@@ -148,11 +147,7 @@ class RateWindow:
     @classmethod
     def unpack(cls, data: bytes) -> RateWindow:
         """Decode a window. Malformed data gives an empty one."""
-        try:
-            found: Any = decode(data, max_bytes=_MAX_BYTES) if data else None
-        except CodecError:
-            found = None
-        match found:
+        match decode_or_none(data, max_bytes=_MAX_BYTES) if data else None:
             case [int(until_ms), int(length_ms), list(slices)] if length_ms >= 0 and all(
                     type(one) is int for one in slices):
                 return cls(until_ms, dict(zip(slices[::2], slices[1::2], strict=False)), length_ms)

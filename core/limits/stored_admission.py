@@ -12,8 +12,7 @@ from itertools import compress
 from typing import TYPE_CHECKING, Any, Final, Protocol
 from zlib import crc32
 
-from callboard.core.codec import decode, encode
-from callboard.core.errors import CodecError
+from callboard.core.codec import decode_or_none, encode
 from callboard.core.kv.compare_and_set import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
 from callboard.core.kv.kinds import STEP
 from callboard.core.kv.store import KvStore, entries_by_id, scan
@@ -312,7 +311,7 @@ def limit_in(data: bytes) -> tuple[KeyLimit | None, bool]:
 
     Malformed limits count as none: the key runs one job at a time, and is listed that way.
     """
-    match _decoded(data):
+    match decode_or_none(data):
         case [0, None, _, {"stopped": numbers}, *_]:
             return _limit(numbers), True
         case numbers:
@@ -321,18 +320,11 @@ def limit_in(data: bytes) -> tuple[KeyLimit | None, bool]:
 
 def stop_in(entry: KvEntry) -> KeyStop:
     """Decode a stop. An unreadable entry still stops its key."""
-    match _decoded(entry.data):
+    match decode_or_none(entry.data):
         case [str(reason), str(by), int(since_ms), *_]:
             return KeyStop(entry.id, entry.position or None, reason, by, since_ms)
         case _:
             return KeyStop(entry.id, entry.position or None, "its stored entry can't be read")
-
-
-def _decoded(data: bytes) -> Any:
-    try:
-        return decode(data)
-    except CodecError:
-        return None
 
 
 def _limit(found: Any) -> KeyLimit | None:

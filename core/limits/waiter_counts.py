@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
-from callboard.core.codec import decode, encode
-from callboard.core.errors import CodecError
+from callboard.core.codec import decode_or_none, encode
 from callboard.core.kv.values import ByIds, Put
 from callboard.core.limits.wait_lists import key_of_list, queue_of_list, tenant_of_list, tenant_under_key
 from callboard.core.records import JobState
@@ -149,7 +148,7 @@ def put_counts(crowds: Sequence[WaiterGroup], tenants: Sequence[TenantWait], now
 
 def tenants_in(entry: KvEntry) -> tuple[TenantWait, ...] | None:
     """Return the counts by tenant; None if they can't be read, or the leader's version writes none."""
-    match _decoded(entry):
+    match decode_or_none(entry.data, max_bytes=_MAX_BYTES):
         case [_, rows, *_]:
             with suppress(msgspec.ValidationError):
                 found = msgspec.convert(rows, tuple[TenantWait, ...])
@@ -161,7 +160,7 @@ def tenants_in(entry: KvEntry) -> tuple[TenantWait, ...] | None:
 
 def groups_in(entry: KvEntry) -> tuple[WaiterGroup, ...] | None:
     """Return the counts by key, or None if they can't be read."""
-    match _decoded(entry):
+    match decode_or_none(entry.data, max_bytes=_MAX_BYTES):
         case [list(rows), *_]:
             crowds = [crowd for row in rows if (crowd := _group(row)) is not None]
             return tuple(crowds) if len(crowds) == len(rows) <= GROUPS_MAX + 1 else None
@@ -177,13 +176,6 @@ def _group(row: Any) -> WaiterGroup | None:
             return WaiterGroup(name, jobs, keys, tuple(wait_lists.items()))
         case _:
             return None
-
-
-def _decoded(entry: KvEntry) -> Any:
-    try:
-        return decode(entry.data, max_bytes=_MAX_BYTES)
-    except CodecError:
-        return None
 
 
 def erased_keys_item(keys: Iterable[str]) -> tuple[str, JobState, bytes]:

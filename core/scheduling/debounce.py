@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.body import may_have_tags
 from callboard.core.checks import PAGE_MAX
-from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
+from callboard.core.codec import FRAME_MAX_BYTES, decode, decode_or_none, encode
 from callboard.core.errors import CodecError, PushOutcomeUnknown, QueueFull, WriteOutcomeUnknown
 from callboard.core.kv.compare_and_set import decide_and_write, move_guard
 from callboard.core.kv.store import scan
@@ -284,11 +284,7 @@ def _end(entry: KvEntry, kept: Sequence[KvEntry]) -> Change:
 
 def _head(entry: KvEntry) -> Head | None:
     """Decode a `debounce` entry, or return None if it is malformed. The next push then replaces it."""
-    try:
-        found = decode(entry.data)
-    except CodecError:
-        return None
-    match found:
+    match decode_or_none(entry.data):
         case [str(job_id), str(name), str(queue), int(first_ms), *_]:
             return Head(job_id, name, queue, first_ms)
         case _:

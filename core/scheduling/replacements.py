@@ -11,14 +11,13 @@ Only `data` entries last, and the store deletes those with their jobs.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import replace
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.codec import decode, encode
+from callboard.core.codec import decode_or_none, encode
 from callboard.core.error_record import encode_error
-from callboard.core.errors import CodecError, Conflict
+from callboard.core.errors import Conflict
 from callboard.core.kv.compare_and_set import move_guard
 from callboard.core.kv.kinds import DATA, REPLACING
 from callboard.core.kv.values import ByIds, Put
@@ -75,13 +74,11 @@ def put_request(job_id: str, request: Request) -> Put:
 
 def request_in(entry: KvEntry) -> Request:
     """Decode a request. A malformed one has no key to show, and still counts."""
-    with suppress(CodecError):
-        match decode(entry.data):
-            case [str(key), [str(root), str(job_id), [int(epoch), int(seq)], *_], *_]:
-                return Request(key, Pusher(root, job_id, (epoch, seq)))
-            case _:
-                pass
-    return Request("", NO_PUSHER)
+    match decode_or_none(entry.data):
+        case [str(key), [str(root), str(job_id), [int(epoch), int(seq)], *_], *_]:
+            return Request(key, Pusher(root, job_id, (epoch, seq)))
+        case _:
+            return Request("", NO_PUSHER)
 
 
 def with_requests(change: Change, pusher: Pusher = NO_PUSHER) -> Change:
@@ -104,13 +101,11 @@ def replacements_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, Replace
 
 
 def _replacement_in(entry: KvEntry) -> Replacement:
-    with suppress(CodecError):  # without the payload key, only the position is known
-        match decode(entry.data):
-            case [str(key), str(successor), *_]:
-                return Replacement(key, successor)
-            case _:
-                pass
-    return Replacement("", "(unreadable)" if entry.position else "")
+    match decode_or_none(entry.data):
+        case [str(key), str(successor), *_]:
+            return Replacement(key, successor)
+        case _:  # without the payload key, only the position is known
+            return Replacement("", "(unreadable)" if entry.position else "")
 
 
 def successors_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, str]:
