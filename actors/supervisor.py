@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from callboard.actors.cluster_actor import ClusterActor
 from callboard.actors.dispatcher import Dispatcher
@@ -33,7 +32,6 @@ from callboard.core.messages import (
     Hello,
     Hold,
     Resigned,
-    RestartActor,
     StopDue,
     StopNode,
 )
@@ -42,7 +40,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from types import TracebackType
 
-    from callboard.core.config import PoolConfig
 
 STOP_MARGIN_S = 5.0
 """Time allowed beyond the grace period for killing worker processes, the last acks and closing the session."""
@@ -50,39 +47,33 @@ HURRY_MARGIN_S = 2.0
 """The shorter margin after a second stop request, so that an unavailable store does not delay it."""
 GAVE_UP_EXIT_CODE = 1
 """The process's exit code when an actor died too often."""
+_ACTORS: dict[str, type[Actor]] = {
+    CLUSTER: ClusterActor, ELECTOR: Elector, HEARTBEAT: Heartbeat, DISPATCHER: Dispatcher, SCHEDULER: Scheduler}
 
 
 class Supervisor(Actor):
     """A one-for-one supervisor. It restarts a crashed actor, and stops the node if one crashes too often."""
 
     def __init__(self, name: str, parts: Parts) -> None:
-        """Prepare the actors' factories."""
+        """List the actors; `Begin` starts them."""
         super().__init__(name, parts)
         config = parts.config
         self._intensity = Intensity(config.restart_max, config.restart_within_s)
         self._restarts: dict[str, Restarts] = {}
-        self._makers: dict[str, Callable[[bool], Any]] = {
-            CLUSTER: lambda again: start_actor(ClusterActor, CLUSTER, parts, restarted=again),
-            ELECTOR: lambda again: start_actor(Elector, ELECTOR, parts, restarted=again),
-            HEARTBEAT: lambda again: start_actor(Heartbeat, HEARTBEAT, parts, restarted=again),
-            DISPATCHER: lambda again: start_actor(Dispatcher, DISPATCHER, parts, restarted=again),
-            SCHEDULER: lambda again: start_actor(Scheduler, SCHEDULER, parts, restarted=again),
-        }
-        for pool in config.pools:
-            worker = WORKER + pool.name
-            self._makers[worker] = partial(_start_worker, worker, parts, pool)
+        self._pools = {WORKER + pool.name: pool for pool in config.pools}
+        self._names = (*_ACTORS, *self._pools)
         self._stopping = False
         self._margin_s = STOP_MARGIN_S
         self._waiting_for: set[str] = set()
-        self._then: Callable[[], None] = self._close_session
+        self._then: Callable[[], None] | None = self._close_session
 
     @handles(Begin)
     def begin(self, _message: Begin) -> None:
         """Start all actors."""
-        for name, make in self._makers.items():
+        for name in self._names:
             self.parts.restarts[name] = 0
-            make(False)  # noqa: FBT003 - the factory's only argument
-        self.emit("supervisor.started", actors=sorted(self._makers))
+            self._start(name, restarted=False)
+        self.emit("supervisor.started", actors=sorted(self._names))
 
     def on_failure(self, exception_type: type[BaseException] | None, exception_value: BaseException | None,
                    traceback: TracebackType | None) -> None:
@@ -99,7 +90,7 @@ class Supervisor(Actor):
     def actor_failed(self, message: ActorFailed) -> None:
         """Restart a crashed actor, or stop the node."""
         name = message.actor
-        if name not in self._makers:
+        if name not in self._names:
             return
         self.emit("supervisor.actor_died", died=name, error=message.error)
         if self._stopping:  # its resources are released, so the shutdown need not wait for it
@@ -112,17 +103,15 @@ class Supervisor(Actor):
             self._end(GAVE_UP_EXIT_CODE, f"{name} died more than {self._intensity.max_restarts} times "
                                          f"within {self._intensity.window_s:g} s: {message.error}")
             return
-        self._restart(name)
-
-    @handles(RestartActor)
-    def restart_actor(self, message: RestartActor) -> None:
-        """Restart an actor."""
-        self._restart(message.actor)
-
-    def _restart(self, name: str) -> None:
         self.parts.restarts[name] += 1
-        self._makers[name](True)  # noqa: FBT003 - the factory's only argument
+        self._start(name, restarted=True)
         self.emit("supervisor.restarted", restarted=name, times=self.parts.restarts[name])
+
+    def _start(self, name: str, *, restarted: bool) -> None:
+        if name in self._pools:
+            start_actor(Worker, name, self.parts, self.parts.adjusted.get(name, self._pools[name]), restarted=restarted)
+        else:
+            start_actor(_ACTORS[name], name, self.parts, restarted=restarted)
 
     # Stopping: resign and hold, then wait for the Workers, then close the session, then end
 
@@ -167,7 +156,7 @@ class Supervisor(Actor):
         if not self._stopping:
             return
         self._waiting_for.discard(name)
-        if not self._waiting_for:
+        if not self._waiting_for and self._then is not None:
             self._then()
 
     def _close_session(self) -> None:
@@ -178,22 +167,13 @@ class Supervisor(Actor):
             self._arrived(HEARTBEAT)
 
     def _stopped(self) -> None:
-        self._then = _nothing
         self.emit("supervisor.stopped")
         self._end(0, "stopped")
 
     def _end(self, code: int, reason: str) -> None:
         """Ask the node's owner to stop the actors and the rest of the node."""
         self._stopping = True
-        self._then = _nothing
+        self._then = None
         self.parts.exit_node(code, reason)
-
-
-def _start_worker(name: str, parts: Parts, pool: PoolConfig, again: bool) -> None:  # noqa: FBT001 - same signature as the other factories
-    start_actor(Worker, name, parts, parts.adjusted.get(name, pool), restarted=again)
-
-
-def _nothing() -> None:
-    """Do nothing: the shutdown has no further step."""
 
 

@@ -1,7 +1,7 @@
 """The messages that actors, nodes and clients exchange: frozen structs with an integer tag, all of them encodable.
 
 Within a node the object itself is passed. Over a socket or broadcast it is msgpack `[tag, {field: value}]`. In a
-mailbox, `control` messages overtake the others, and `coalesced` ones are queued only once.
+mailbox, `Control` messages overtake the others, and `Coalesced` ones are queued only once.
 """
 
 # pyright: reportUnusedImport=false
@@ -89,7 +89,6 @@ from callboard.core.messages.supervision import (
     Hello,
     Hold,
     Resigned,
-    RestartActor,
     StopDue,
     StopNode,
 )

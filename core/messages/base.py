@@ -35,6 +35,18 @@ class Message(msgspec.Struct, frozen=True):
     coalesced: ClassVar[bool] = False
 
 
+class Control(Message, frozen=True):
+    """A message that overtakes the others in a mailbox."""
+
+    control = True
+
+
+class Coalesced(Message, frozen=True):
+    """A message that is queued once, however often it is sent."""
+
+    coalesced = True
+
+
 def message(tag: int) -> Callable[[type[M]], type[M]]:
     """Return a class decorator that registers a message's tag. Tags are part of the protocol and never change."""
 

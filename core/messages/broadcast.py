@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
-
-from callboard.core.messages.base import Message, message
+from callboard.core.messages.base import Coalesced, Message, message
 from callboard.core.messages.clients import EventLine, FollowEvents
 from callboard.core.messages.commands import OrderGiven
 
@@ -54,14 +52,10 @@ class EventPage(Message, frozen=True):
 
 
 @message(103)
-class SendNudge(Message, frozen=True):
+class SendNudge(Coalesced, frozen=True):
     """Dispatcher to Cluster: a command was stored, so notify the other nodes."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(104)
-class BroadcastDue(Message, frozen=True):
+class BroadcastDue(Coalesced, frozen=True):
     """Timer to Cluster: resubscribe, and log pending refusals."""
-
-    coalesced: ClassVar[bool] = True

@@ -2,55 +2,46 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
-
-from callboard.core.messages.base import Message, message
+from callboard.core.messages.base import Coalesced, Control, Message, message
 from callboard.core.records import CancelRequest, Desired, NodeInfo, PoolReport, SessionId
 
 
 @message(40)
-class SessionOpened(Message, frozen=True):
+class SessionOpened(Control, frozen=True):
     """Heartbeat to Dispatcher and Workers: the node has opened this session in the store."""
 
-    control: ClassVar[bool] = True
     session: SessionId
 
 
 @message(41)
-class SessionOver(Message, frozen=True):
+class SessionOver(Control, frozen=True):
     """Heartbeat to Dispatcher and Workers: the session was ended; kill what runs, answer with Abandoned."""
 
-    control: ClassVar[bool] = True
     session: SessionId
 
 
 @message(42)
-class Abandoned(Message, frozen=True):
+class Abandoned(Control, frozen=True):
     """Worker to Heartbeat: no child of the old session is left."""
 
-    control: ClassVar[bool] = True
     pool: str
 
 
 @message(43)
-class LeaseExtended(Message, frozen=True):
+class LeaseExtended(Control, frozen=True):
     """Heartbeat to Workers: jobs may start until this instant of CLOCK_BOOTTIME.
 
     Attributes:
         held: Jobs that the node has, as the store counts them.
     """
 
-    control: ClassVar[bool] = True
     deadline_boot_s: float
     held: int = 0
 
 
 @message(44)
-class BeatDue(Message, frozen=True):
+class BeatDue(Control, Coalesced, frozen=True):
     """Timer to Heartbeat: send the next heartbeat."""
-
-    control: ClassVar[bool] = True
-    coalesced: ClassVar[bool] = True
 
 
 @message(45)
@@ -75,14 +66,12 @@ class CancelJobs(Message, frozen=True):
 
 
 @message(48)
-class CloseSession(Message, frozen=True):
+class CloseSession(Control, frozen=True):
     """Supervisor to Heartbeat: the children are dead, leave the cluster and close the session; answer Drained."""
-
-    control: ClassVar[bool] = True
 
 
 @message(49)
-class BeatAnswered(Message, frozen=True):
+class BeatAnswered(Control, frozen=True):
     """Heartbeat's I/O thread to Heartbeat: the result of a heartbeat.
 
     Attributes:
@@ -93,7 +82,6 @@ class BeatAnswered(Message, frozen=True):
         unreadable: As in `BeatReply`.
     """
 
-    control: ClassVar[bool] = True
     started_boot_s: float
     desired: tuple[Desired, ...] = ()
     draining: bool = False
@@ -107,7 +95,7 @@ class BeatAnswered(Message, frozen=True):
 
 
 @message(53)
-class OpenAnswered(Message, frozen=True):
+class OpenAnswered(Control, frozen=True):
     """Heartbeat's I/O thread to Heartbeat: the result of opening a session.
 
     Attributes:
@@ -118,7 +106,6 @@ class OpenAnswered(Message, frozen=True):
         counter: That session's heartbeat counter.
     """
 
-    control: ClassVar[bool] = True
     started_boot_s: float
     session: SessionId | None = None
     taken: bool = False
@@ -144,14 +131,13 @@ class AskMembers(Message, frozen=True):
 
 
 @message(55)
-class MembersSeen(Message, frozen=True):
+class MembersSeen(Control, frozen=True):
     """Cluster to Dispatcher: the boot ids of the members.
 
     Attributes:
         boot_ids: None when the backend did not answer.
     """
 
-    control: ClassVar[bool] = True
     number: int
     boot_ids: tuple[str, ...] | None
 

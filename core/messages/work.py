@@ -2,38 +2,28 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
-
-from callboard.core.messages.base import Message, message
+from callboard.core.messages.base import Coalesced, Control, Message, message
 from callboard.core.records import AssignedRange, FinishReceipt, SessionId, Token
 
 
 @message(60)
-class Notified(Message, frozen=True):
+class Notified(Coalesced, frozen=True):
     """A store notification: jobs may be ready (to Dispatcher) or assigned (to Workers)."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(61)
-class Round(Message, frozen=True):
+class Round(Coalesced, frozen=True):
     """Dispatcher to itself: run another round at once, as more jobs may be ready."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(62)
-class PollDue(Message, frozen=True):
+class PollDue(Coalesced, frozen=True):
     """Timer to Dispatcher or Worker: the slow poll that backs up notifications."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(63)
-class CheckSessionsDue(Message, frozen=True):
+class CheckSessionsDue(Coalesced, frozen=True):
     """Timer to Dispatcher: watch sessions."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(64)
@@ -50,24 +40,18 @@ class Taken(Message, frozen=True):
 
 
 @message(65)
-class Freed(Message, frozen=True):
+class Freed(Coalesced, frozen=True):
     """Worker to Dispatcher: capacity came free on this node."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(66)
-class EndsReady(Message, frozen=True):
+class EndsReady(Coalesced, frozen=True):
     """To Worker: outcomes can be collected (from the executor), or a directly dispatched job runs (from a listener)."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(171)
-class ReadinessChanged(Message, frozen=True):
+class ReadinessChanged(Coalesced, frozen=True):
     """Executor to Worker: the number of slots with a ready worker process has changed."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(67)
@@ -93,24 +77,18 @@ class TakeAnswered(Message, frozen=True):
 
 
 @message(69)
-class HealDue(Message, frozen=True):
+class HealDue(Coalesced, frozen=True):
     """Timer to Worker: compare what the store says this node runs with what it runs."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(70)
-class FlushDue(Message, frozen=True):
+class FlushDue(Coalesced, frozen=True):
     """Timer to Worker: send outcomes again that the store could not take."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(106)
-class GatheredDue(Message, frozen=True):
+class GatheredDue(Coalesced, frozen=True):
     """Timer to Worker: outcomes have been batched long enough."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(71)
@@ -119,27 +97,22 @@ class ExecutorStopped(Message, frozen=True):
 
 
 @message(72)
-class ReportDue(Message, frozen=True):
+class ReportDue(Coalesced, frozen=True):
     """Timer to Worker and Dispatcher: write the summary event of what was done since the last one."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(73)
-class Adjust(Message, frozen=True):
+class Adjust(Control, frozen=True):
     """The node's owner to a Worker: change the slots or the default time limit until the node stops."""
 
-    control: ClassVar[bool] = True
 
     slots: int | None = None
     timeout_s: float | None = None
 
 
 @message(74)
-class MarkDue(Message, frozen=True):
+class MarkDue(Coalesced, frozen=True):
     """Timer to Worker: record in the store which jobs have started."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(75)
@@ -184,17 +157,13 @@ class StartsAnswered(Message, frozen=True):
 
 
 @message(108)
-class StartsDue(Message, frozen=True):
+class StartsDue(Coalesced, frozen=True):
     """Timer or notification to Worker: check on the starts of rate-limited jobs, and on prefetched jobs."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(124)
-class RecallsDue(Message, frozen=True):
+class RecallsDue(Coalesced, frozen=True):
     """Notification to Worker: a purge or the stop of a key has recalled prefetched jobs."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(125)
@@ -213,49 +182,35 @@ class RecallsRead(Message, frozen=True):
 
 
 @message(77)
-class DueSoon(Message, frozen=True):
+class DueSoon(Coalesced, frozen=True):
     """Store notification to Dispatcher: a job was written that is due soon."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(78)
-class PruneDue(Message, frozen=True):
+class PruneDue(Coalesced, frozen=True):
     """Timer to Dispatcher: prune finished jobs."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(76)
-class ProgressDue(Message, frozen=True):
+class ProgressDue(Coalesced, frozen=True):
     """Timer or executor's thread to Worker: jobs have reported progress."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(98)
-class FlowsDue(Message, frozen=True):
+class FlowsDue(Coalesced, frozen=True):
     """Notification or timer to Dispatcher: jobs of workflows have changed."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(99)
-class HoursDue(Message, frozen=True):
+class HoursDue(Coalesced, frozen=True):
     """Notification or timer to Dispatcher: a queue's opening hours have changed, or it opens or closes."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(160)
-class OutliersDue(Message, frozen=True):
+class OutliersDue(Coalesced, frozen=True):
     """Notification or timer to Dispatcher: pools may have reported their runs."""
-
-    coalesced: ClassVar[bool] = True
 
 
 @message(79)
-class MinuteDue(Message, frozen=True):
+class MinuteDue(Coalesced, frozen=True):
     """Timer to Worker and Dispatcher: a minute is over, for the history."""
-
-    coalesced: ClassVar[bool] = True
