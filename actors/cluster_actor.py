@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.admin.broadcast import Broadcasts
-from callboard.actors.framework.base import DISPATCHER, ELECTOR, Actor, Parts, handles
+from callboard.actors.framework.base import DISPATCHER, ELECTOR, Actor, Component, Parts, handles
 from callboard.core.cluster import election
 from callboard.core.cluster.election import answer_to
 from callboard.core.cluster.foreign_leader import ForeignLeader, checked, remedy, unread
@@ -43,15 +43,14 @@ QUIET_EVERY: Final = 30
 """That interval while the store's own cluster reports no change."""
 
 
-class ForeignLeaderWatch:
+class ForeignLeaderWatch(Component):
     """A check that reads the store until the leader is known to be ours, on its own thread so no campaign waits."""
 
-    def __init__(self, parts: Parts, thread: Callable[[], IoThread], emit: Callable[..., None]) -> None:
-        """Start without observations. `thread` starts an I/O thread."""
-        self._parts = parts
-        self._thread = thread
+    def __init__(self, actor: Actor) -> None:
+        """Start without observations, and without the thread."""
+        super().__init__(actor)
+        self._actor = actor
         self._io: IoThread | None = None
-        self._emit = emit
         self._state = ForeignLeader()
         self._looking = False
 
@@ -59,9 +58,9 @@ class ForeignLeaderWatch:
         """Observe the current term, and return whether this node may campaign once there is no leader."""
         if term is not None and not self._looking and not (self._state.ours and self._state.number == term.number):
             self._looking = True
-            self._io = self._io or self._thread()
+            self._io = self._io or self._actor.io_thread("cluster-rivals")
             self._io.run(partial(self._check_candidacy, term))
-        return self._parts.clock.boot_s() >= self._state.stands_from_s
+        return self.now() >= self._state.stands_from_s
 
     def won(self) -> None:
         """Record that this node leads."""
@@ -74,12 +73,11 @@ class ForeignLeaderWatch:
             io.close()
 
     def _check_candidacy(self, term: Term) -> None:
-        store, before = self._parts.store, self._state
+        store, before = self.parts.store, self._state
         try:
             fence = store.fence()
             session = next((view for view in store.sessions() if view.info.boot_id == term.owner), None)
-            self._state = checked(before, term, fence, session, self._parts.clock.boot_s(),
-                                  self._parts.config.lease_ttl_s)
+            self._state = checked(before, term, fence, session, self.now(), self.parts.config.lease_ttl_s)
             if self._state.foreign_owner and self._state.foreign_owner != before.foreign_owner:
                 self._tell(term.owner)
         except QueueError:  # the Heartbeat logs store outages, the Elector backend outages
@@ -90,9 +88,9 @@ class ForeignLeaderWatch:
             self._looking = False
 
     def _tell(self, owner: str) -> None:
-        leader = next((info for info in self._parts.cluster.nodes() if info.boot_id == owner), None)
-        self._emit("cluster.other_store", leader="" if leader is None else leader.node,
-                   host="" if leader is None else leader.host, remedy=remedy(self._parts.config.place_option))
+        leader = next((info for info in self.parts.cluster.nodes() if info.boot_id == owner), None)
+        self.emit("cluster.other_store", leader="" if leader is None else leader.node,
+                  host="" if leader is None else leader.host, remedy=remedy(self.parts.config.place_option))
 
 
 class ClusterActor(Actor):
@@ -118,10 +116,10 @@ class ClusterActor(Actor):
         self._renewals = self.io_thread("cluster-renew")
         self._calls = self.io_thread("cluster")
         self._letters = self.io_thread("cluster-post")
-        self._post = Broadcasts(self.parts, self._letters, self.emit, self.later)
+        self._post = Broadcasts(self, self._letters)
         self._post.due()
         if self.parts.config.place_option:
-            self._foreign_leader = ForeignLeaderWatch(self.parts, lambda: self.io_thread("cluster-rivals"), self.emit)
+            self._foreign_leader = ForeignLeaderWatch(self)
         if self.parts.config.lead:
             self._watch = self.parts.cluster.watch(self._changed)
         self.emit("cluster.connected", backend=self.parts.cluster.characteristics.name,
@@ -259,9 +257,9 @@ class ClusterActor(Actor):
             self._post.nudge()
 
     @staticmethod
-    def _run(io: IoThread | None, call: object) -> None:
+    def _run(io: IoThread | None, call: Callable[[], object]) -> None:
         if io is not None:
-            io.run(call)  # type: ignore[arg-type]  # a local function without arguments
+            io.run(call)
 
     def release(self) -> None:
         """Close watch and threads; the backend belongs to the node."""

@@ -43,12 +43,16 @@ class Elector(Actor):
     @handles(Begin)
     def begin(self, _message: Begin) -> None:
         """Campaign at once, unless this node never leads."""
-        self._step(ElectionTick())
+        self.handle_event(ElectionTick())
 
     @handles(ElectionTick, ClusterChanged, Progress, ResignAnswer, TermLost)
-    def handle_event(self, message: election.Event) -> None:
-        """Pass an event to the state machine."""
-        self._step(message)
+    def handle_event(self, event: election.Event) -> None:
+        """Pass an event to the state machine, and carry out its actions."""
+        if not self.parts.config.lead:  # this node never leads, whatever the event
+            return
+        self._state, actions = election.step(self._state, event, self.now(), self.parts.draw())
+        for action in actions:
+            self._perform(action)
 
     @handles(CampaignAnswer, RenewAnswer)
     def answered(self, message: CampaignAnswer | RenewAnswer) -> None:
@@ -56,13 +60,13 @@ class Elector(Actor):
         if message.error and message.error != self._backend_error:
             self.emit("elector.backend_failed", error=message.error)
         self._backend_error = message.error
-        self._step(message)
+        self.handle_event(message)
 
     @handles(Hold)
     def hold(self, _message: Hold) -> None:
         """Resign, because the node is stopping."""
         if self.parts.config.lead:
-            self._step(election.StopRequested())
+            self.handle_event(election.StopRequested())
         else:
             self.tell(SUPERVISOR, Resigned())
 
@@ -71,13 +75,6 @@ class Elector(Actor):
         """Send the current term to an actor that has just started."""
         if self._state.term is not None:
             self.tell(message.actor, Lead(self._state.term, self._state.trusted_until_s))
-
-    def _step(self, event: election.Event) -> None:
-        if not self.parts.config.lead:  # this node never leads, whatever the event
-            return
-        self._state, actions = election.step(self._state, event, self.now(), self.parts.draw())
-        for action in actions:
-            self._perform(action)
 
     def _perform(self, action: election.Action) -> None:
         match action:

@@ -38,6 +38,8 @@ from callboard.core.records import Desired, PoolReport, SessionId
 from callboard.core.storage.end_errors import PROCESS_ENDED
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from callboard.actors.framework.io_thread import IoThread
     from callboard.core.ports import Subscription
 
@@ -182,16 +184,14 @@ class Heartbeat(Actor):
         elif message.session is None:
             self._failed(message)
         else:
-            self._session = message.session
-            self._begin_session(message)
+            self._begin_session(message.session, message.started_boot_s)
 
-    def _begin_session(self, message: OpenAnswered) -> None:
-        if self._session is None:
-            return
+    def _begin_session(self, session: SessionId, started_s: float) -> None:
+        self._session = session
         self._namesake = self._broken_since_s = None
         self.parts.serving[0] = True
         self.emit("heartbeat.session_opened", session=self._session)
-        self._extend(message.started_boot_s)
+        self._extend(started_s)
         self.tell(DISPATCHER, SessionOpened(self._session))
         self.parts.store.notify("leader")  # an idle leader without other nodes polls rarely
         self.parts.directory.tell_all(WORKER, SessionOpened(self._session))
@@ -331,9 +331,9 @@ class Heartbeat(Actor):
 
         self._run(call)
 
-    def _run(self, call: object) -> None:
+    def _run(self, call: Callable[[], None]) -> None:
         if self._io is not None:
-            self._io.run(call)  # type: ignore[arg-type]  # a local function without arguments
+            self._io.run(call)
 
     def release(self) -> None:
         """Close the thread and the subscription. The session lasts until its TTL, and a restart resumes it."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pykka
 
-from callboard.actors.framework.base import DISPATCHER, HEARTBEAT
+from callboard.actors.framework.base import DISPATCHER, HEARTBEAT, Actor, Component
 from callboard.actors.framework.directory import ask_later, message_of
 from callboard.core.cluster.command_check import event_fields, order_event, order_of
 from callboard.core.cluster.envelope import (
@@ -40,9 +40,7 @@ from callboard.core.messages import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
 
-    from callboard.actors.framework.base import Parts
     from callboard.actors.framework.io_thread import IoThread
     from callboard.core.cluster.envelope import Envelope
     from callboard.core.ports import Subscription
@@ -60,16 +58,14 @@ FOR_ALL: Final = (Nudge, AskStatus, AskJobs)
 """Messages that may go to all nodes. They change nothing, so a replay to a restarted node is harmless."""
 
 
-class Broadcasts:
+class Broadcasts(Component):
     """The broadcast handler. It has its own thread; only the first filtering runs on the backend's thread."""
 
-    def __init__(self, parts: Parts, io: IoThread, emit: Callable[..., None],
-                 later: Callable[[float, Message], None]) -> None:
-        """Start unsubscribed. `later` sends the actor a message after a delay in seconds."""
-        self._parts = parts
+    def __init__(self, actor: Actor, io: IoThread) -> None:
+        """Start unsubscribed."""
+        super().__init__(actor)
+        parts = actor.parts
         self._io = io
-        self._emit = emit
-        self._later = later
         self._me = parts.info.boot_id
         self._filter = BroadcastFilter(parts.cluster.cluster_id, parts.keys, parts.replays)
         self._sender = Sender(parts.cluster.cluster_id, self._me, parts.keys)
@@ -77,7 +73,8 @@ class Broadcasts:
         self._failing = self._closed = False
         self._lock = threading.Lock()
         self._waiting = 0
-        self._refusals = Refusals(lambda reason, times: emit("cluster.message_refused", reason=reason, times=times))
+        self._refusals = Refusals(
+            lambda reason, times: self.emit("cluster.message_refused", reason=reason, times=times))
         self._asked: dict[tuple[str, str], float] = {}
         self._members: frozenset[str] = frozenset()
         self._members_s = -MEMBERS_EVERY_S
@@ -87,9 +84,9 @@ class Broadcasts:
     def due(self) -> None:
         """Subscribe if necessary, and log pending refusals."""
         with self._lock:
-            self._refusals.flush(self._now())
+            self._refusals.flush(self.now())
             if self._refusals.due_s is not None:
-                self._again(EVERY_S)
+                self.later(EVERY_S, BroadcastDue())
         self._io.run(self._subscribe)
 
     def nudge(self) -> None:
@@ -104,25 +101,19 @@ class Broadcasts:
 
     # Called on the I/O thread or the backend's thread
 
-    def _now(self) -> float:
-        return self._parts.clock.boot_s()
-
-    def _again(self, delay_s: float) -> None:
-        self._later(delay_s, BroadcastDue())
-
     def _subscribe(self) -> None:
         if self._subscription is not None or self._closed:
             return
         try:
-            subscription = self._parts.cluster.subscribe(self._on_broadcast)
+            subscription = self.parts.cluster.subscribe(self._on_broadcast)
         except QueueError as error:
             if not self._failing:
-                self._emit("cluster.subscribe_failed", error=str(error))
+                self.emit("cluster.subscribe_failed", error=str(error))
             self._failing = True
-            self._again(SUBSCRIBE_AGAIN_S)
+            self.later(SUBSCRIBE_AGAIN_S, BroadcastDue())
             return
         self._subscription, self._failing = subscription, False
-        self._emit("cluster.listening")
+        self.emit("cluster.listening")
         self._close_late()
 
     def _close_late(self) -> None:
@@ -152,9 +143,9 @@ class Broadcasts:
 
     def _refuse(self, reason: str) -> None:
         with self._lock:
-            self._refusals.add(reason, self._now())
+            self._refusals.add(reason, self.now())
             if self._refusals.due_s is not None:
-                self._again(EVERY_S)
+                self.later(EVERY_S, BroadcastDue())
 
     def _take(self, sealed: SignedEnvelope) -> None:
         with self._lock:
@@ -162,7 +153,7 @@ class Broadcasts:
         if self._closed:
             return
         envelope = sealed.envelope
-        reason = self._filter.refusal(sealed, self._known, self._parts.clock.wall_s())
+        reason = self._filter.refusal(sealed, self._known, self.parts.clock.wall_s())
         if reason:
             self._refuse(reason)
             return
@@ -177,12 +168,12 @@ class Broadcasts:
         """Return whether the sender is a client or a member. Query the backend at most once a second."""
         if sender.startswith(CLIENT):
             return True
-        age_s = self._now() - self._members_s
-        if age_s < MEMBERS_EVERY_S or (sender in self._members and age_s < self._parts.config.session_ttl_s):
+        age_s = self.now() - self._members_s
+        if age_s < MEMBERS_EVERY_S or (sender in self._members and age_s < self.parts.config.session_ttl_s):
             return sender in self._members
-        self._members_s = self._now()
+        self._members_s = self.now()
         try:
-            self._members = frozenset(info.boot_id for info in self._parts.cluster.nodes())
+            self._members = frozenset(info.boot_id for info in self.parts.cluster.nodes())
         except QueueError as error:  # keep the old list; registration and election log the outage
             self._refuse(f"members unknown: {type(error).__name__}")
         return sender in self._members
@@ -199,26 +190,26 @@ class Broadcasts:
             self._refuse("not allowed")
 
     def _nudged(self, nudge: Nudge) -> None:
-        self._parts.directory.tell(HEARTBEAT, BeatDue())
+        self.tell(HEARTBEAT, BeatDue())
         if nudge.given is None or nudge.witness != self._me:
             return
         try:
-            self._emit("order.given", **order_event(order_of(nudge.given), nudge.given.by, nudge.given.count))
+            self.emit("order.given", **order_event(order_of(nudge.given), nudge.given.by, nudge.given.count))
         except QueueError:  # CodecError, InvalidArgument
             self._refuse("not a valid admin command")
 
     # Requests
 
     def _request(self, envelope: Envelope, message: Message) -> None:
-        now_s = self._now()
+        now_s = self.now()
         for key in [key for key, until_s in self._asked.items() if now_s >= until_s]:
             del self._asked[key]  # its sender has timed out
         if len(self._asked) >= ASKED_MAX:
             self._reply(envelope, Refused("QueueFull", f"{ASKED_MAX} requests are being answered; try again later"))
             return
         if (about := event_fields(message)) is not None and isinstance(message, CLIENT_MESSAGES):
-            self._emit("cluster.command", sender=envelope.sender, **about)
-        answer = self._parts.answer(message)
+            self.emit("cluster.command", sender=envelope.sender, **about)
+        answer = self.parts.answer(message)
         if answer is not None:
             self._reply(envelope, answer)
             return
@@ -227,17 +218,17 @@ class Broadcasts:
 
         def answered(found: object) -> None:
             if isinstance(message, ADMIN_COMMANDS) and isinstance(found, Done):
-                self._emit("order.given", **order_event(message, envelope.sender, found.count))
+                self.emit("order.given", **order_event(message, envelope.sender, found.count))
             self._io.run(lambda: self._answered(envelope, found))
 
         try:
-            ask_later(self._parts.directory.ref(DISPATCHER), message, answered)
+            ask_later(self.parts.directory.ref(DISPATCHER), message, answered)
         except (QueueFull, pykka.ActorDeadError) as error:
             self._answered(envelope, error)
 
     def _answered(self, envelope: Envelope, found: object) -> None:
         """Forward an actor's reply, unless the deadline has passed."""
-        if self._now() < self._asked.pop((envelope.sender, envelope.correlation), 0.0):
+        if self.now() < self._asked.pop((envelope.sender, envelope.correlation), 0.0):
             self._reply(envelope, message_of(found))
 
     def _reply(self, envelope: Envelope, message: Message) -> None:
@@ -251,6 +242,6 @@ class Broadcasts:
 
     def _send(self, kind: Kind, body: bytes, **about: Any) -> None:
         try:
-            self._parts.cluster.broadcast(self._sender.seal(kind, body, self._parts.clock.wall_s(), **about))
+            self.parts.cluster.broadcast(self._sender.seal(kind, body, self.parts.clock.wall_s(), **about))
         except QueueError as error:
-            self._emit("cluster.send_failed", kind=kind.name.lower(), error=str(error))
+            self.emit("cluster.send_failed", kind=kind.name.lower(), error=str(error))

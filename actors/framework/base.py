@@ -48,18 +48,6 @@ class ActorCrashError(QueueError):
     """Raised in place of a BaseException inside an actor: pykka would stop every actor of the process for it."""
 
 
-def _no_answer(_message: Message) -> Message | None:
-    return None
-
-
-def _no_proof(_boot_id: str) -> bool:
-    return False
-
-
-def _untold(_what: object) -> None:
-    pass
-
-
 @dataclass(frozen=True)
 class Parts:
     """An actor's dependencies: the node's shared state and its ports.
@@ -106,10 +94,10 @@ class Parts:
     exit_node: Callable[[int, str], None]
     keys: ClusterKeys = field(default_factory=ClusterKeys)
     replays: Replays = field(default_factory=Replays)
-    answer: Callable[[Message], Message | None] = _no_answer
-    has_ended: Callable[[str], bool] = _no_proof
-    leads: Callable[[int], None] = _untold
-    counted: Callable[[Sequence[QueueCounts]], None] = _untold
+    answer: Callable[[Message], Message | None] = lambda _message: None
+    has_ended: Callable[[str], bool] = lambda _boot_id: False
+    leads: Callable[[int], None] = lambda _epoch: None
+    counted: Callable[[Sequence[QueueCounts]], None] = lambda _counts: None
     shares_commits: Callable[[], bool] = bool
     draw: Callable[[], float] = random.random
     epoch: list[int] = field(default_factory=lambda: [0])

@@ -19,12 +19,12 @@ class IoThread:
 
     def __init__(self, name: str, on_death: Callable[[BaseException], None]) -> None:
         """Start the thread."""
-        self._calls: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        self._calls: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
         self._on_death = on_death
         self._thread = threading.Thread(target=self._run, name=f"callboard-{name}", daemon=True)
         self._thread.start()
 
-    def run(self, call: Callable[[], None]) -> None:
+    def run(self, call: Callable[[], object]) -> None:
         """Queue a call. Never blocks."""
         self._calls.put(call)
 

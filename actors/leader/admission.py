@@ -93,11 +93,6 @@ class AdmissionControl:
         self._keys = KeyLoader(self._store)
         self.kept_turns = KeptTurns(self._store, self._keys)
 
-    @property
-    def rests(self) -> bool:
-        """True if there are no jobs with keys or tenants."""
-        return self._admission is not None and self._admission.empty
-
     def is_due(self, now_ms: int) -> bool:
         """Return whether a round is due even without changes."""
         admission = self._admission
@@ -348,7 +343,7 @@ class AdmissionControl:
 
     def _check_claims(self, admission: Admission) -> None:
         """Drop the reservations of jobs that are no longer waiting."""
-        ids = admission.claimants
+        ids = list(admission.reservations.wait_lists)
         states = states_of(self._store, ids)
         for job_id in ids:
             if states.get(job_id) is not JobState.WAITING:

@@ -57,16 +57,15 @@ class FailureDetector:
         """Record that the store was unavailable, which counts against no session."""
         self._watch, _ = observe(self._watch, {}, self._parts.clock.boot_s(), ok=False)
 
-    def ask(self, sessions: tuple[SessionView, ...], now_s: float) -> bool:
-        """Request the member list, after the sessions were read. Return whether a reply may come."""
+    def ask(self, sessions: tuple[SessionView, ...], now_s: float) -> None:
+        """Request the member list, after the sessions were read."""
         if self._asked_s is not None and now_s - self._asked_s < self._parts.config.session_ttl_s:
-            return True  # the backend is slow: keep only one request in flight
+            return  # the backend is slow: keep only one request in flight
         self._absences(sessions)
         self._number += 1
         self._asked_s, self._sessions = now_s, sessions
         if not self._parts.directory.tell(CLUSTER, AskMembers(self._number)):
             self._asked_s = None
-        return self._asked_s is not None
 
     def on_members(self, message: MembersSeen) -> bool:
         """Process a member list, and return whether it was the awaited reply."""
@@ -93,11 +92,9 @@ class FailureDetector:
         if suspected != self._suspected:
             for view in survey.sessions:
                 if (view.session in suspected) != (view.session in self._suspected):
-                    self._emit(view, suspected=view.session in suspected)
+                    is_new = view.session in suspected
+                    event = "dispatcher.session_suspected" if is_new else "dispatcher.session_trusted"
+                    self._parts.emit(DISPATCHER, event, session=view.session, of_node=view.info.node)
             self._suspected = suspected
         self.doubts = bool(suspected)
         return failure_detector.without(survey, suspected)
-
-    def _emit(self, view: SessionView, *, suspected: bool) -> None:
-        event = "dispatcher.session_suspected" if suspected else "dispatcher.session_trusted"
-        self._parts.emit(DISPATCHER, event, session=view.session, of_node=view.info.node)

@@ -14,7 +14,7 @@ from callboard.core.errors import QueueFull
 from callboard.core.leader import assignment, outliers
 from callboard.core.leader.direct_dispatch import direct_dispatches
 from callboard.core.leader.dispatch import Dispatch, NextAction
-from callboard.core.leader.session_cache import KEEP_FROM, CachedSessions, complete, keep, merge
+from callboard.core.leader.session_cache import KEEP_FROM, CachedSessions, keep, merge
 from callboard.core.messages import CheckSessionsDue, Hold, ReportDue, Round, SessionOpened, SessionOver, Taken
 from callboard.core.records import (
     AssignedRange,
@@ -119,13 +119,14 @@ class SessionCache:
         """Return `LeaderStore.survey` with all sessions. `counters` forces fresh heartbeat counters."""
         if counters:
             self._kept = self._kept._replace(number=0)
-        survey = self._store.survey(epoch, ready_limit, self._kept.known(self._keep_from))
+        known = self._kept.number if len(self._kept.views) >= self._keep_from else None
+        survey = self._store.survey(epoch, ready_limit, known)
         kept = merge(self._kept, survey)
         if kept is None:
             survey = self._store.survey(epoch, ready_limit, 0)
             kept = keep(survey.number, survey.sessions)
         self._kept = kept
-        return complete(survey, kept)
+        return survey if survey.live is None else survey._replace(sessions=tuple(kept.views.values()), live=None)
 
 
 class Delivery(Component):
@@ -199,6 +200,7 @@ class Rounds(Component):
         self._credits = assignment.Credits()
         self.session_cache = SessionCache(parts.store)
         self.assigner = Assigner(parts)
+        self._reroute_s = reroute_s
         self._rerouter = Rerouter(parts, reroute_s, self.assigner)
         self.hours = KnownHours(parts)
         self._outliers = OutlierDetector(parts)
@@ -210,7 +212,7 @@ class Rounds(Component):
         """Discard the state of the previous term."""
         self._credits = assignment.Credits()
         self.session_cache.begin()
-        self._rerouter.begin()
+        self._rerouter = Rerouter(self.parts, self._reroute_s, self.assigner)
         self._outliers = OutlierDetector(self.parts)
         self.due_at_s, self.hours.until_s = 0.0, -math.inf
         self.state, self.assigner.dispatch_rules = self.state.begun(), ()
@@ -329,7 +331,7 @@ class Rounds(Component):
             usual = self._plan(seen)
             return usual
 
-        plan = self._flows.plan(self._note(survey), decide)
+        plan = self._flows.admission.plan(self._note(survey), decide)
         if plan != usual or not self._outliers.steers():
             return plan
         plan = self._outliers.steer(plan, self._detector.trusted(survey), self._credits.turns.closed)

@@ -51,7 +51,8 @@ def check_sagas(store: JobStore, epoch: Epoch, turns: KeptTurns | None = None) -
         applied += [check for check, is_done in zip(plain, done, strict=True) if is_done]
     for check in (check for check in checks if check not in plain):
         try:
-            applied += [check] * check.undo(store, epoch)
+            if check.undo(store, epoch):
+                applied.append(check)
         except (CodecError, QueueFull) as error:
             store.apply_changes([Change([put_saga(check.job_id, _WAIT_MS)], check.unchanged)], epoch)
             logged.append(("dispatcher.compensation_delayed", {"job": check.job_id, "error": error.message}))
@@ -84,7 +85,7 @@ class _Check:
             return end_refusal(job_id, self.saga.facts.state, self.unchanged,
                                RETURNED if decision.phase is Phase.FORGET else None)
         if decision.phase is Phase.CLOSE:
-            wake = [put_call(WakeRequest(job_id, ""))] * self.saga.is_replaced
+            wake = [put_call(WakeRequest(job_id, ""))] if self.saga.is_replaced else []
             return Change([Drop(SAGA, job_id), Sweep(UNDO, job_id), *wake], self.unchanged)
         writes: list[Put | Drop] = [self._next_check(), *(drop_dependent(one.dependent) for one in decision.release)]
         if decision.release:

@@ -32,7 +32,7 @@ _SHARE: Final = 10
 
 
 class Rerouter:
-    """The assigner of unroutable jobs. Used only by its Dispatcher's thread."""
+    """One term's assigner of unroutable jobs. Used only by its Dispatcher's thread."""
 
     def __init__(self, parts: Parts, pause_s: float, assigner: Assigner) -> None:
         """Start with a check due. `pause_s` is the interval while nothing can be assigned."""
@@ -45,14 +45,6 @@ class Rerouter:
         self._given: dict[str, int] = {}
         self._needs: dict[str, str] = {}
         self._offered_s: dict[str, float] = {}
-
-    def begin(self) -> None:
-        """Reset for a new term, with a check due at once."""
-        self._check_at_s = -math.inf
-        self._logged = frozenset()
-        self._given = {}
-        self._needs = {}
-        self._offered_s = {}
 
     def due(self, now_s: float) -> bool:
         """Return whether a check is due."""

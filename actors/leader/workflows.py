@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.actors.framework.base import DISPATCHER
 from callboard.actors.leader.admission import GATHER_S, AdmissionControl
@@ -35,8 +35,8 @@ if TYPE_CHECKING:
     from callboard.actors.framework.base import Parts
     from callboard.core.kv.values import Cursor
     from callboard.core.leader.round_writes import Assign
-    from callboard.core.ports import FlowStore, JobStore
-    from callboard.core.records import Epoch, FlowChanges, FlowMove, Plan, Survey
+    from callboard.core.ports import JobStore
+    from callboard.core.records import Epoch, FlowChanges, FlowMove
 
 FLOWS_TOPIC: Final = "flows"
 """The topic that stores notify when the change feed has entries."""
@@ -98,7 +98,7 @@ class Advanced(NamedTuple):
     logged: Sequence[Logged] = ()
 
 
-def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] = (),
+def advance(store: JobStore, epoch: Epoch, limit: int, again: Collection[str] = (),
             admission: AdmissionControl | None = None, checks: RoutineChecks | None = None) -> Advanced:
     """Run one round, which costs one read if nothing has changed. Store errors propagate.
 
@@ -113,19 +113,19 @@ def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] =
     return _process(store, epoch, limit, _read(store, epoch, limit, again, admission, checks), admission, checks)
 
 
-def _read(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str], admission: AdmissionControl | None,
+def _read(store: JobStore, epoch: Epoch, limit: int, again: Collection[str], admission: AdmissionControl | None,
           checks: RoutineChecks | None) -> FlowChanges:
     return store.read_feed(epoch, limit, sorted(again), routine=checks is None or checks.allows_plans(),
                            heads=() if admission is None else admission.heads_wanted())
 
 
-def _process(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges, admission: AdmissionControl | None,
+def _process(store: JobStore, epoch: Epoch, limit: int, found: FlowChanges, admission: AdmissionControl | None,
              checks: RoutineChecks | None, *, assign: Assign | None = None,
              concluded: Collection[str] = ()) -> Advanced:
     """Decide on what a round has read, and store that in one write. With `assign`, it also assigns jobs."""
     writer, logged = RoundWriter(store, epoch, assign), list[Logged]()
     if inbox_ids := inboxes_to_check(found):  # before their ends are acknowledged, and their wake-up requests deleted
-        logged = check_inboxes(cast("JobStore", store), epoch, inbox_ids)[1]
+        logged = check_inboxes(store, epoch, inbox_ids)[1]
     wake(store, writer, found, concluded)  # no later than the acknowledgement of a child's end
     done = _advance_flows(store, writer, limit, found, checks)
     asked = [one for one in found.feed if one.job_id.startswith(LIMITED)]
@@ -134,16 +134,16 @@ def _process(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges, adm
         goes_on |= admission.advance(writer, asked, more=found.more, read_ms=found.now_ms, heads=found.heads)
     writer.flush()
     if found.saga_ms is not None and checks is not None:
-        checks.check_sagas(cast("JobStore", store), epoch)
+        checks.check_sagas(store, epoch)
     if found.saga_ms is not None and found.saga_ms <= found.now_ms:
-        logged += check_sagas(cast("JobStore", store), epoch, None if admission is None else admission.kept_turns)
+        logged += check_sagas(store, epoch, None if admission is None else admission.kept_turns)
     due_ms = [*(call.position for call in found.calls[:1]), *([] if found.saga_ms is None else [found.saga_ms])]
     next_s = min(((at_ms - found.now_ms) / 1000 for at_ms in due_ms if at_ms > found.now_ms), default=None)
     return done._replace(ready=writer.ready, goes_on=goes_on or any(at_ms <= found.now_ms for at_ms in due_ms),
                          next_s=next_s, logged=logged)
 
 
-def _advance_flows(store: FlowStore, writer: RoundWriter, limit: int, found: FlowChanges,
+def _advance_flows(store: JobStore, writer: RoundWriter, limit: int, found: FlowChanges,
                    checks: RoutineChecks | None) -> Advanced:
     if not found.flows:
         return Advanced(0, frozenset(), goes_on=found.more)
@@ -153,7 +153,7 @@ def _advance_flows(store: FlowStore, writer: RoundWriter, limit: int, found: Flo
     decide = partial(moves_of, found, states, limit, min(_LEAST, limit))
     moves = decide()
     if asked := [job_id for move in moves for job_id in move.asks]:
-        moves = decide(fit_for_rerun(cast("JobStore", store), asked))
+        moves = decide(fit_for_rerun(store, asked))
     updates, sagas = _keeping_results(store, found, moves), list[str]()
     if found.saga_ms is not None:
         updates, sagas = follow_dependents(store, found.flows, updates)
@@ -166,7 +166,7 @@ def _advance_flows(store: FlowStore, writer: RoundWriter, limit: int, found: Flo
     return Advanced(0, unfinished, goes_on=True, ended=ended)
 
 
-def _keeping_results(store: FlowStore, found: FlowChanges, moves: Sequence[FlowMove]) -> Sequence[FlowMove]:
+def _keeping_results(store: JobStore, found: FlowChanges, moves: Sequence[FlowMove]) -> Sequence[FlowMove]:
     """Keep the plan and the results of a pruned child for as long as its parent may come back for them."""
     links = parents_of(store, [move.flow for move in moves if move.plan is None])
     states = states_of(store, [link.parent for link in links.values()])
@@ -176,7 +176,7 @@ def _keeping_results(store: FlowStore, found: FlowChanges, moves: Sequence[FlowM
             for move in moves]
 
 
-def settle(store: FlowStore, epoch: Epoch, limit: int, admission: AdmissionControl | None = None) -> int:
+def settle(store: JobStore, epoch: Epoch, limit: int, admission: AdmissionControl | None = None) -> int:
     """Run rounds until no work is left, and return how many jobs became ready. For use without a cluster."""
     ready, again, goes_on = 0, frozenset[str](), True
     while goes_on:
@@ -192,7 +192,7 @@ class Flows:
         """Start with no state loaded."""
         self._parts = parts
         self._again: frozenset[str] = frozenset()
-        self._admission = AdmissionControl(parts.store)
+        self.admission = AdmissionControl(parts.store)
         self._checks = RoutineChecks(parts.clock.boot_s)
         self._gathers_until_s = 0.0
         self._assign = assign
@@ -201,27 +201,23 @@ class Flows:
 
     def begin(self) -> None:
         """Reset for a new term."""
-        self._admission.begin()
+        self.admission.begin()
         self._concluded = ()
-
-    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
-        """See `AdmissionControl.plan`."""
-        return self._admission.plan(survey, decide)
 
     def advance(self, epoch: Epoch, limit: int) -> float:
         """Run one round, and return the seconds until the next. Store errors propagate."""
         if (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
             return max(left_s, GATHER_S)
         again, self._again = self._again, frozenset()
-        found = _read(self._parts.store, epoch, limit, again, self._admission, self._checks)
+        found = _read(self._parts.store, epoch, limit, again, self.admission, self._checks)
         if not again and (left_s := self._defer_s(found)) > 0:
             return max(left_s, GATHER_S)
         self._defers_until_s = math.inf
         concluded, self._concluded = self._concluded, ()
-        done = _process(self._parts.store, epoch, limit, found, self._admission, self._checks, assign=self._assign,
+        done = _process(self._parts.store, epoch, limit, found, self.admission, self._checks, assign=self._assign,
                         concluded=concluded)
         self._again = done.again
-        self._gathers_until_s, self._admission.gather_s = self._parts.clock.boot_s() + self._admission.gather_s, 0.0
+        self._gathers_until_s, self.admission.gather_s = self._parts.clock.boot_s() + self.admission.gather_s, 0.0
         for flow, end in done.ended:
             if end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP):
                 state = "completed" if end is FlowEnd.CONCLUDE else "failed"
@@ -231,15 +227,15 @@ class Flows:
         children = [flow for flow, end in done.ended if end is FlowEnd.CONCLUDE and flow.startswith(CHILD)]
         if len(children) <= ITEMS_MAX:  # after the write: a parent may have fallen asleep before it
             self._concluded = unawaited(self._parts.store, children)
-        next_s = min(one for one in (self._admission.next_s, done.next_s, POLL_S) if one is not None)
+        next_s = min(one for one in (self.admission.next_s, done.next_s, POLL_S) if one is not None)
         return 0.0 if done.goes_on else next_s
 
     def _defer_s(self, found: FlowChanges) -> float:
         """Return for how long these changes may wait for others; see `core/leader/deferred_acks.py`."""
-        run_s = self._admission.batches_run_s(found.feed) if has_only_feed(found) else None
+        run_s = self.admission.batches_run_s(found.feed) if has_only_feed(found) else None
         ends = [one for one in found.feed if one.job_id.startswith(LIMITED)] if run_s is None else []
         if ((run_s is None and not may_defer(found, self._concluded)) or inboxes_to_check(found)
-                or not self._admission.can_wait(ends, found.now_ms, found.now_ms + DEFER_MS)):
+                or not self.admission.can_wait(ends, found.now_ms, found.now_ms + DEFER_MS)):
             return 0.0
         now_s = self._parts.clock.boot_s()
         self._defers_until_s = min(self._defers_until_s, now_s + DEFER_MS / 1000)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.error_record import UNREADABLE, read_error
@@ -128,7 +129,7 @@ class CompletionLog:
 
     def _completed(self, by_job: Mapping[JobKey, int]) -> None:
         jobs = sum(by_job.values())
-        self.tally.add_completed(jobs)
+        self.tally.counts[_COMPLETED] += jobs
         self._emit("worker.completed", jobs=jobs)
         for (queue, name), some in by_job.items():
             self._minutes.count(queue, name, _COMPLETED, some)
@@ -139,31 +140,23 @@ class Tally:
 
     def __init__(self) -> None:
         """Start with empty counts."""
-        self._counts: dict[OutcomeKind, int] = {}
+        self.counts = Counter[OutcomeKind]()
         self._retried: Outcome | None = None
 
     def add(self, kind: OutcomeKind, outcome: Outcome) -> None:
         """Count an outcome as the given kind."""
-        self._counts[kind] = self._counts.get(kind, 0) + 1
+        self.counts[kind] += 1
         if kind is OutcomeKind.RETRY:
             self._retried = outcome
-
-    def add_completed(self, jobs: int) -> None:
-        """Count completed jobs."""
-        self._counts[_COMPLETED] = self._counts.get(_COMPLETED, 0) + jobs
 
     def add_all(self, outcomes: Iterable[Outcome]) -> None:
         """Count outcomes, each as its own kind."""
         for outcome in outcomes:
             self.add(outcome.kind, outcome)
 
-    def any(self) -> bool:
-        """Return whether anything was counted."""
-        return bool(self._counts)
-
     def take(self) -> dict[str, Any]:
         """Return the counts by name and the latest retry's error, and reset them."""
-        counts, self._counts = self._counts, {}
+        counts, self.counts = self.counts, Counter()
         retried, self._retried = self._retried, None
         return {kind.name.lower(): number for kind, number in counts.items()} | _retry_fields(retried)
 

@@ -120,23 +120,20 @@ def progress_of(fields: Mapping[str, object]) -> tuple[float | None, str]:
     return (fraction if isinstance(fraction, float) and 0.0 <= fraction <= 1.0 else None), text
 
 
-class PoolState:
-    """A pool's state for status requests. Read from other threads."""
+class PoolState(NamedTuple):
+    """A pool's last report, and its executor, for status requests. Read from other threads."""
 
-    def __init__(self, report: PoolReport, executor: Executor, queue: str) -> None:
-        """Keep the last report, and the executor that knows the present."""
-        self.report = report
-        self._executor = executor
-        self._queue = queue
+    report: PoolReport
+    executor: Executor
 
     def running(self) -> list[tuple[str, str, str, int, float]]:
         """Return (job id, name, queue, worker pid, start time by CLOCK_BOOTTIME) for each running job."""
-        return [(job.job_id, job.name, self._queue, job.child_pid, job.started_boot_s)
-                for job in self._executor.running()]
+        return [(job.job_id, job.name, self.report.name, job.child_pid, job.started_boot_s)
+                for job in self.executor.running()]
 
     def readiness(self) -> Readiness:
         """Return the pool's ready slots."""
-        return self._executor.readiness()
+        return self.executor.readiness()
 
 
 class Left(NamedTuple):

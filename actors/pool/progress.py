@@ -12,7 +12,7 @@ from callboard.actors.pool.start_marks import POLL_S, StartMarks
 from callboard.core.errors import QueueError
 from callboard.core.execution.usage import usage_in
 from callboard.core.messages import EndsReady, MarkDue, Marked, ProgressDue, ReadinessChanged
-from callboard.core.records import Held, Progress
+from callboard.core.records import Progress
 
 if TYPE_CHECKING:
     from callboard.actors.pool.worker_pool import WorkerPool
@@ -105,7 +105,7 @@ class JobReports(Component):
             return
         progress = self.ends.progress()
         held = self._pool.held
-        reports = [Progress(Held(held[token].ref, held[token].id, token), fraction, text)
+        reports = [Progress(held[token].held, fraction, text)
                    for token, (fraction, text) in progress.items() if token in held]
         if not reports:
             return

@@ -148,7 +148,7 @@ class PoolCapacity(Component):
             return
         report = PoolReport(pool.config.name, pool.config.queues, slots, capacity)
         self._reported = report
-        self.parts.pools[self.name] = PoolState(report, pool.executor, pool.config.name)
+        self.parts.pools[self.name] = PoolState(report, pool.executor)
         self.tell(HEARTBEAT, PoolChanged(report))
 
 

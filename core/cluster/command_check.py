@@ -86,8 +86,8 @@ def check_command(message: Message) -> None:
         case PurgeTenant(queue, tenant):
             name_of(queue, "queue")
             text(tenant, "tenant", KEY_MAX)
-        case CancelJob(job_id):
-            _check_ids(job_id)
+        case CancelJob(name) | RetryFailed(name) | RemoveSchedule(name) | RunSchedule(name) | PauseSchedule(name):
+            _check_ids(name)
         case DrainNode(node):
             name_of(node, "node")
         case _:
@@ -98,10 +98,10 @@ def _check_lists(message: Message) -> None:
     match message:
         case SetLimits() | SetRetention():
             _check_limits(message)
-        case SetKeyLimit() | StopKey():
+        case StopKey():
+            _check_stop(message)
+        case SetKeyLimit():
             _check_key(message)
-        case RetryFailed(job_id):
-            _check_ids(job_id)
         case ForgetFailed(job_ids, queue):
             whole(len(job_ids or ()), "the number of jobs", 0, FORGET_MAX)
             _check_ids(*(job_ids or ()))
@@ -112,8 +112,6 @@ def _check_lists(message: Message) -> None:
         case RetryAllFailed(queue):
             if queue is not None:
                 name_of(queue, "queue")
-        case RemoveSchedule(name) | RunSchedule(name) | PauseSchedule(name):
-            _check_ids(name)
         case _:
             pass
 
@@ -146,6 +144,7 @@ def check_key_name(key: str) -> None:
 
 
 def _check_stop(command: StopKey) -> None:
+    check_key_name(command.key)
     if command.until_ms is not None:
         whole(command.until_ms, "the end of a stop", 1, DEPTH_MAX)
     for summary, what, limit in ((command.reason, "the reason", REASON_MAX), (command.by, "by", BY_MAX)):
@@ -153,11 +152,8 @@ def _check_stop(command: StopKey) -> None:
             text(summary, what, limit)
 
 
-def _check_key(command: SetKeyLimit | StopKey) -> None:
+def _check_key(command: SetKeyLimit) -> None:
     check_key_name(command.key)
-    if isinstance(command, StopKey):
-        _check_stop(command)
-        return
     for number, what in ((command.running, "running"), (command.rate, "rate")):
         if number is not None:
             whole(number, what, 0, KEY_JOBS_MAX)
@@ -201,7 +197,7 @@ def event_fields(message: Message) -> dict[str, Any] | None:
 
 
 def order_event(command: Message, by: str, count: int) -> dict[str, Any]:
-    """Return the fields of the event `command.given`."""
+    """Return the fields of the event `order.given`."""
     return {"by": by, **(event_fields(command) or {}),
             **({"count": count} if isinstance(command, LONG_COMMANDS) else {})}
 

@@ -246,17 +246,12 @@ class Replays:
     that one whose clock is ahead does not shut out the others.
     """
 
-    def __init__(self, senders_max: int = SENDERS_MAX, window: int = WINDOW) -> None:
+    def __init__(self, senders_max: int = SENDERS_MAX) -> None:
         """Start with no known senders."""
         self._senders_max = senders_max
-        self._window = window
         self._seen: dict[str, _Received] = {}
         self._lowest: list[tuple[int, str]] = []  # a heap of the senders, by a number that each has reached
         self._floor = 0
-
-    def __len__(self) -> int:
-        """Return the number of remembered senders."""
-        return len(self._seen)
 
     def accept(self, sender: str, sequence: int) -> bool:
         """Record a sequence number, and return True if it is new."""
@@ -265,7 +260,7 @@ class Replays:
         if sequence <= floor or sequence in numbers:
             return False
         numbers.add(sequence)
-        if len(numbers) > self._window:
+        if len(numbers) > WINDOW:
             floor = min(numbers)
             numbers.discard(floor)
         self._seen[sender] = _Received(max(highest, sequence), floor, numbers)

@@ -147,14 +147,11 @@ def check_plain(job: str, arguments: Mapping[str, Any], checked: Mapping[str, tu
 
 def members(annotation: Any) -> Iterator[Any]:
     """Yield the runtime types that an annotation allows, unwrapping unions, `NewType`, `Annotated` and `Literal`."""
-    while True:
-        if isinstance(annotation, typing.NewType):
-            annotation = annotation.__supertype__
-        elif typing.get_origin(annotation) is typing.Annotated:
-            annotation = annotation.__origin__
-        else:
-            break
-    if typing.get_origin(annotation) in (typing.Union, types.UnionType):
+    if isinstance(annotation, typing.NewType):
+        yield from members(annotation.__supertype__)
+    elif typing.get_origin(annotation) is typing.Annotated:
+        yield from members(annotation.__origin__)
+    elif typing.get_origin(annotation) in (typing.Union, types.UnionType):
         for one in typing.get_args(annotation):
             yield from members(one)
     elif typing.get_origin(annotation) is typing.Literal:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.records import IsolatedAssignment
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Container, Mapping
 
     from callboard.core.records import IsolatedJob, PoolView, SessionId, SessionView, Survey
 
@@ -29,14 +29,12 @@ class Turns(NamedTuple):
     """Isolation state kept between rounds. A new leader starts with an empty one.
 
     Attributes:
-        emptying: Sessions reserved for an isolated job, which waits for them to empty or for the next round.
         served: Sessions that got an isolated job and have had no round of other work since.
         emptied_s: The time each session began emptying, including those that timed out and take other work again.
         alone_s: The time each session got its isolated job.
         closed: Sessions that get no other work.
     """
 
-    emptying: frozenset[SessionId] = frozenset()
     served: frozenset[SessionId] = frozenset()
     emptied_s: Mapping[SessionId, float] = MappingProxyType({})
     alone_s: Mapping[SessionId, float] = MappingProxyType({})
@@ -70,16 +68,14 @@ def isolate(survey: Survey, turns: Turns, *, max_batch: int, now_s: float = 0.0)
     alone_s = {view.session: turns.alone_s.get(view.session, now_s) for view in sessions if view.isolating}
     taken = {session for session, since_s in alone_s.items() if now_s - since_s < ALONE_S}
     emptied_s: dict[SessionId, float] = {}
-    chosen = turns.emptying | turns.emptied_s.keys()
     assignments: list[IsolatedAssignment] = []
-    emptying: set[SessionId] = set()
     candidates_of: dict[str, list[_Candidate]] = {}
     for job in survey.isolated:
         if len(taken) >= max(1, len(sessions) // 2):
             break
         if job.queue not in candidates_of:
             candidates_of[job.queue] = _candidates(sessions, job)
-        candidate = _choose(candidates_of[job.queue], taken, {*alone_s, *emptied_s, *resting}, chosen)
+        candidate = _choose(candidates_of[job.queue], taken, {*alone_s, *emptied_s, *resting}, turns.emptied_s)
         if candidate is None:
             continue
         session = candidate.view.session
@@ -92,17 +88,16 @@ def isolate(survey: Survey, turns: Turns, *, max_batch: int, now_s: float = 0.0)
             emptied_s[session] = since_s
             if late and not candidate.has_room:
                 continue  # full of long jobs: other pools continue, and this job gets the next vacancy
-            emptying.add(session)
         taken.add(session)
     # A served session is exempt for the first round in which it is open again.
     served = {part.session for part in assignments}
     served |= {view.session for view in sessions if view.isolating and view.session in turns.served}
     closed = frozenset(draining | taken)
-    return Isolation(tuple(assignments), Turns(frozenset(emptying), frozenset(served), emptied_s, alone_s, closed))
+    return Isolation(tuple(assignments), Turns(frozenset(served), emptied_s, alone_s, closed))
 
 
 def _choose(
-    candidates: list[_Candidate], taken: set[SessionId], others: set[SessionId], chosen: frozenset[SessionId]
+    candidates: list[_Candidate], taken: set[SessionId], others: set[SessionId], chosen: Container[SessionId]
 ) -> _Candidate | None:
     """Choose a session for one job: an empty one, else one already being emptied, else the least loaded."""
     if sum(1 for candidate in candidates if candidate.view.session in taken) >= max(1, len(candidates) // 2):

@@ -29,10 +29,6 @@ class CachedSessions(NamedTuple):
     number: int = 0
     views: Mapping[SessionId, SessionView] = MappingProxyType({})
 
-    def known(self, keep_from: int) -> int | None:
-        """Return the change number for the next survey; None (read all) with fewer than `keep_from` sessions."""
-        return self.number if len(self.views) >= keep_from else None
-
 
 def keep(number: int, sessions: Iterable[SessionView]) -> CachedSessions:
     """Build the cache from a full read of the sessions."""
@@ -43,16 +39,7 @@ def merge(kept: CachedSessions, survey: Survey) -> CachedSessions | None:
     """Merge a survey into the cache. Return None if they disagree and a full read is needed."""
     if survey.live is None:
         return keep(survey.number, survey.sessions)
-    views = {**kept.views, **{view.session: view for view in sorted(survey.sessions, key=_session)}}
+    views = {**kept.views, **{view.session: view for view in sorted(survey.sessions, key=lambda view: view.session)}}
     if len(views) != survey.live:  # some have ended
         return None
     return CachedSessions(survey.number, views)
-
-
-def complete(survey: Survey, kept: CachedSessions) -> Survey:
-    """Return the survey with all sessions filled in from `kept`, the result of `merge`."""
-    return survey if survey.live is None else survey._replace(sessions=tuple(kept.views.values()), live=None)
-
-
-def _session(view: SessionView) -> SessionId:
-    return view.session

@@ -22,7 +22,7 @@ from collections import defaultdict
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.key_capacity import BATCH, KeyCapacity, Reservations, discard
+from callboard.core.limits.key_capacity import BATCH, KeyCapacity, Reservations
 from callboard.core.limits.key_spec import pack_key_spec
 from callboard.core.limits.permits import ASKS, FREE, PENDING, PREFETCHED, UNTOUCHED, USED, without_permit
 from callboard.core.limits.prefetch import KeyPrefetch, key_to_hand_over, spare_room
@@ -72,9 +72,9 @@ class Admission:
         self._of_queue: dict[str, set[str]] = {}  # the admitted jobs
         self._windows: defaultdict[str, Window] = defaultdict(Window)  # by queue
         self._ready: Mapping[str, int] = {}  # by queue, at the last survey
-        self._claims = Reservations()
+        self.reservations = Reservations()
         self.capacity = KeyCapacity(view)
-        self.prefetch = KeyPrefetch(self.capacity, self._claims, enabled=prefetches)
+        self.prefetch = KeyPrefetch(self.capacity, self.reservations, enabled=prefetches)
         self.serial = SerialKeys(view.tickets, is_partial=view.lacks_tickets)
         self.waiting = WaitingJobs(view, self.serial, self.prefetch)
         self.serial.defer_open()
@@ -97,7 +97,7 @@ class Admission:
         served = [(wait_list, BATCH) for wait_list in self.waiting.inactive if self._serves(wait_list[len(RESTS):])]
         wanted = dict(self._key_turns(now_ms))
         # out of turn: the next jobs may be blocked by this reservation
-        for wait_list in self._claims.wait_lists.values():
+        for wait_list in self.reservations.wait_lists.values():
             if wait_list in self.waiting.lengths and self.capacity.room(key_of_list(wait_list) or "", now_ms) > 0:
                 wanted.setdefault(wait_list, 1)
         if self.waiting.any_due(now_ms):
@@ -120,7 +120,7 @@ class Admission:
 
     def has_room(self, now_ms: int) -> bool:
         """Return whether another round might admit more jobs by their limits and tenants."""
-        return bool(self.waiting.any_due(now_ms) or self.waiting.inactive or self._claims.wait_lists
+        return bool(self.waiting.any_due(now_ms) or self.waiting.inactive or self.reservations.wait_lists
                     or any(self._key_turns(now_ms)) or self._turns(now_ms))
 
     def frees_nothing(self, job_id: str) -> bool:
@@ -152,8 +152,8 @@ class Admission:
 
     def next_ms(self, now_ms: int) -> int | None:
         """Return the time at which a round is due even without changes, or None."""
-        spent = [self.capacity.refill_ms(key, None if self._claims.any_of(key) else self.waiting.next_cost(key), now_ms)
-                 for key in self.waiting.open]
+        spent = [self.capacity.refill_ms(key, None if self.reservations.any_of(key) else self.waiting.next_cost(key),
+                                         now_ms) for key in self.waiting.open]
         stopped = [stop.until_ms or 0 for stop in self.capacity.stops.all] if self.waiting.of_key else []
         checks = [window.check_ms or 0 for window in self._windows.values()]
         instants = [instant for instant in (*spent, *stopped, *checks) if instant > now_ms]
@@ -207,18 +207,13 @@ class Admission:
 
     def ended_waiting(self, job_id: str) -> None:
         """Record the end of a job that held no keys."""
-        self._claims.drop(job_id)
+        self.reservations.drop(job_id)
         self.waiting.ended(job_id)
 
     def pass_turn(self, job_id: str) -> AdmissionStep | None:
         """Return the step that drops the ticket of a job which has ended while it was not admitted, if it has one."""
         ticket = None if job_id in self._inside else self.serial.release(job_id)
         return ticket and AdmissionStep(LimitedRow(job_id, ADMITTED, FREE, b""), GONE, ticket=ticket)
-
-    @property
-    def claimants(self) -> tuple[str, ...]:
-        """The jobs that have reservations."""
-        return tuple(self._claims.wait_lists)
 
     @property
     def empty(self) -> bool:
@@ -324,10 +319,10 @@ class Admission:
         if spec.tenant is not None and not had_turn:
             return self.waiting.move(row, wait_list_of(spec, None), position)
         if spec.keys and not self._serves(spec.queue):
-            self._claims.drop(row.id)
+            self.reservations.drop(row.id)
             return self.waiting.move(row, RESTS + spec.queue, position)
         if stopped := self.capacity.stops.first(spec.keys, now_ms):  # a stop may last long, so reserve nothing
-            self._claims.drop(row.id)
+            self.reservations.drop(row.id)
             wait_list = wait_list_of(spec, stopped)
             return (AdmissionStep(row, wait_list, row.position) if wait_list == row.list_name
                     else self.waiting.move(row, wait_list, position))
@@ -336,7 +331,7 @@ class Admission:
     def _try_keys(self, row: LimitedRow, spec: KeySpec, position: int, now_ms: int) -> AdmissionStep:
         """Admit a job if all its keys have room, or put it into the wait list of one that has none."""
         lacks = [key for key in spec.keys
-                 if not self.capacity.fits(key, spec.cost(key), now_ms, self._claims.kept(key, position))
+                 if not self.capacity.fits(key, spec.cost(key), now_ms, self.reservations.kept(key, position))
                  or (self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position))]
         if (own := key_of_list(row.list_name)) is not None and own in lacks:
             self.waiting.block(own, row)
@@ -357,9 +352,9 @@ class Admission:
         if not is_listed and not self._may_claim(row, spec):
             return True
         if (blocker := self.waiting.blockers.get(key)) is None:
-            return (is_listed and not self._claims.any_of(key)
+            return (is_listed and not self.reservations.any_of(key)
                     and self.waiting.key_shares[key].has_overspent(row.list_name))
-        if self._claims.kept(key, blocker.position) and not self._claims.kept(key, position):
+        if self.reservations.kept(key, blocker.position) and not self.reservations.kept(key, position):
             return False  # the blocker waits for a reservation's job, which may be this one or behind it
         return row.list_name != blocker.list_name and (wait_list_of(spec, key) != blocker.list_name
                                                        or position > blocker.position)
@@ -368,7 +363,7 @@ class Admission:
         self.prefetch.admitted(row, spec.queue, flags, now_ms)
         if spec.serial:
             self.serial.admitted(row.id, spec.serial, now_ms)
-        self._claims.drop(row.id)
+        self.reservations.drop(row.id)
         self.waiting.remove(row, admitted=True)
         self._enter(row.id, spec, flags, row.position if row.list_name.startswith(TENANT) else None)
         if flags == FREE or not spec.keys:
@@ -384,12 +379,12 @@ class Admission:
         """
         if self._may_claim(row, spec):
             keys = [one for one in spec.keys if not timed or one in timed or self.capacity.limit(one).rate]
-            self._claims.drop(row.id)
-            self._claims.make(row.id, {key: spec.cost(key) for key in keys}, row.position, wait_list)
+            self.reservations.drop(row.id)
+            self.reservations.make(row.id, {key: spec.cost(key) for key in keys}, row.position, wait_list)
 
     def _may_claim(self, row: LimitedRow, spec: KeySpec) -> bool:
         """Return whether a job has had a turn at a key other than its first, where every job begins."""
-        return row.id in self._claims or key_of_list(row.list_name) not in {None, spec.keys[0]}
+        return row.id in self.reservations or key_of_list(row.list_name) not in {None, spec.keys[0]}
 
     def _serves(self, queue: str) -> bool:
         """Return whether a queue is active. Until some node reports slots, all queues count as active."""
@@ -412,7 +407,7 @@ class Admission:
                 if self.capacity.fits(key, cost, now_ms):
                     jobs += 1
                     yield self.waiting.blockers[key].list_name, 1
-                elif self.capacity.fits_rate(key, cost, now_ms) and not self._claims.any_of(key):
+                elif self.capacity.fits_rate(key, cost, now_ms) and not self.reservations.any_of(key):
                     del self.waiting.open[key]
             elif room > 0 and (len(wait_lists) > 1 or has_costs):
                 turns = self.waiting.key_shares[key].turns(self.waiting.lengths, room)
@@ -480,7 +475,9 @@ class Admission:
         self.prefetch.left(row.id)
         if spec.serial:
             self.serial.left(row.id, spec.serial)
-        discard(self._of_queue, spec.queue, row.id)
+        self._of_queue[spec.queue].remove(row.id)
+        if not self._of_queue[spec.queue]:
+            del self._of_queue[spec.queue]
         if spec.queue in self._windows:
             self._windows[spec.queue].remove(row.id)
         for key in spec.keys:

@@ -40,7 +40,8 @@ class Reservations:
         """Start without reservations."""
         self._by_key: dict[str, _Reservation] = {}
         self._keys: dict[str, set[str]] = {}  # by job
-        self._wait_lists: dict[str, str] = {}
+        self.wait_lists: dict[str, str] = {}
+        """The wait list of each job that has a reservation."""
 
     def __contains__(self, job_id: str) -> bool:
         """Return whether the job has a reservation."""
@@ -65,18 +66,13 @@ class Reservations:
                 self._by_key[key] = _Reservation(job_id, position, cost)
                 self._keys.setdefault(job_id, set()).add(key)
         if job_id in self._keys:
-            self._wait_lists[job_id] = wait_list
+            self.wait_lists[job_id] = wait_list
 
     def drop(self, job_id: str) -> None:
         """Drop a job's reservations."""
         for key in self._keys.pop(job_id, ()):
             del self._by_key[key]
-        self._wait_lists.pop(job_id, None)
-
-    @property
-    def wait_lists(self) -> dict[str, str]:
-        """The wait list of each job that has a reservation."""
-        return self._wait_lists
+        self.wait_lists.pop(job_id, None)
 
     def _lose(self, job_id: str, key: str) -> None:
         self._keys[job_id].remove(key)
@@ -314,14 +310,3 @@ class KeyCapacity:
         """Return the encoded rate windows that changed since the last call, to be stored."""
         changed, self._changed = self._changed, set()
         return {key: self._spent[key].pack() for key in sorted(changed)}
-
-
-def discard(sets: dict[str, set[str]], name: str, job_id: str) -> bool:
-    """Remove a job from a set, delete the set if it is empty, and return whether the job was in it."""
-    found = sets.get(name)
-    if found is None or job_id not in found:
-        return False
-    found.remove(job_id)
-    if not found:
-        del sets[name]
-    return True

@@ -144,7 +144,7 @@ class AdmissionStore(KvStore, WaitListStore, Protocol):
 
         The change feed informs the leader. A stopped key stays stopped.
         """
-        write = Drop(LIMIT, key) if limit is None else put_limit(key, limit)
+        write = write_limit(key, limit, shut=False)
         if not self.apply_changes([Change([write], [Expect(GUARD, STOPS, ABSENT)], feed_items=RELOAD)],
                                   durable=True).done[0]:
             decide_and_write(self, [ask_guard(STOPS), InList(STOP)], partial(_set_beside_stops, key, limit),
@@ -165,8 +165,8 @@ def admission_changes(version: int, acks: Sequence[int], steps: Sequence[Admissi
 
 def admission_receipt(steps: Sequence[AdmissionStep], written: WriteResult) -> AdmissionReceipt:
     """Interpret the result of `admission_changes`."""
-    gone, others = [step for step in steps if step.list_name == GONE], [step
-                                                                        for step in steps if step.list_name != GONE]
+    gone = [step for step in steps if step.list_name == GONE]
+    others = [step for step in steps if step.list_name != GONE]
     moved = [*(gone if written.done[0] else ()), *compress(others, written.done[1:])]
     return AdmissionReceipt(frozenset(step.row.id for step in moved), written.ready,
                             written.version if written.done[-1] else None)
@@ -203,8 +203,8 @@ def heads_in(found: Iterable[Sequence[KvEntry]]) -> dict[str, tuple[LimitedRow, 
 
 def begun_among(store: KvStore, job_ids: Sequence[str]) -> set[str]:
     """Return those of these jobs that have stored a step, a sleep or a wait. For no ids, the store is not asked."""
-    return {entry.id for at in range(0, len(job_ids), _PAGES_MAX)
-            for entry in store.read_entries([ByIds(STEP, job_ids[at : at + _PAGES_MAX])]).entries[0]}
+    return {entry.id for part in in_parts(job_ids, _PAGES_MAX)
+            for entry in store.read_entries([ByIds(STEP, part)]).entries[0]}
 
 
 def holders_now(store: KvStore, job_ids: Sequence[str]) -> tuple[tuple[LimitedRow, ...], int]:

@@ -251,8 +251,6 @@ def _is_slip(typed: str, name: str) -> bool:
         return False
     start = next((at for at, (one, other) in enumerate(zip(a, b, strict=False)) if one != other), min(len(a), len(b)))
     rest, others = a[start:], b[start:]
-    if not rest + others:
-        return True
     if not (rest[:1] + others[:1]).isalpha():
         return False
     swapped = rest[:2] == others[1::-1] and rest[2:] == others[2:]

@@ -14,17 +14,14 @@ _TIMES_MAX: Final = 6
 
 def in_words(line: str) -> str:
     """Describe a valid cron expression, as in "At 08:00, on Monday". Return it unchanged if it is too complex."""
-    fields = line.upper().split()
-    match fields:
+    match line.upper().split():
         case ["@EVERY", period] if period[:-1].isdecimal() and period[-1] in _UNITS:
             count, unit = int(period[:-1]), _UNITS[period[-1]]
             return f"Every {unit}" if count == 1 else f"Every {count} {unit}s"
+        case [minute, hour, day, month, weekday]:
+            when = _times(minute, hour)
         case _:
-            pass
-    if len(fields) != 5:  # noqa: PLR2004 - minute, hour, day, month, day of the week
-        return line
-    minute, hour, day, month, weekday = fields
-    when = _times(minute, hour)
+            return line
     days = "" if day == "*" else _days_of_month(day)
     weekdays = "" if weekday == "*" else _names(weekday, _DAYS)
     months = "" if month == "*" else _names(month, _MONTHS)

@@ -74,8 +74,7 @@ def unpack_options(data: bytes) -> BatchOptions | None:
         case [int() | None as attempts, float() | int() | None as timeout_s, backoff, bool() as hook, bool() as once,
               int() as ttl_ms, 0 | 1 | 2 as until, str() as name, *_]:
             return BatchOptions(attempts, None if timeout_s is None else float(timeout_s), _backoff(backoff), hook,
-                                once,
-                               ttl_ms, UniqueUntil(until), name)
+                                once, ttl_ms, UniqueUntil(until), name)
         case _:
             return None
 

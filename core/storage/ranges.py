@@ -5,6 +5,7 @@ A range is the half-open pair of positions `(first, till)`.
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.records import Completed, Held, Outcome, OutcomeKind, Token, outcomes_in
@@ -79,7 +80,7 @@ def gather(ends: Sequence[Outcome | Completed]) -> tuple[list[EndedRange], list[
             others.append(end)
     if not plain:
         return [], others
-    plain.sort(key=_ref)
+    plain.sort(key=attrgetter("held.ref"))
     return ([], outcomes_in(ends)) if _overlap([*plain, *others]) else (_ended_runs(plain), others)
 
 
@@ -95,12 +96,8 @@ def _is_plain(end: Outcome) -> bool:
     return end.result is None or 0 < len(end.result) <= SHARES_MAX_BYTES
 
 
-def _ref(end: Outcome | Completed) -> int:
-    return end.held.ref
-
-
 def _overlap(ends: list[Outcome | Completed]) -> bool:
-    ends.sort(key=_ref)
+    ends.sort(key=attrgetter("held.ref"))
     till = ends[0].held.ref
     for end in ends:
         if end.held.ref < till:

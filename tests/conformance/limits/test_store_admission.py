@@ -258,7 +258,7 @@ def test_a_leader_rests_once_the_line_of_a_paused_queue_was_purged(rig: Rig, lea
     assert leader.admission_control.next_s is not None
     rig.store.purge("q")
     leader.settle()
-    assert (leader.admission_control.rests, leader.admission_control.next_s) == (True, None)
+    assert (leader.admission_control._admission.empty, leader.admission_control.next_s) == (True, None)
 
 
 def test_new_jobs_join_their_wait_list_at_once_and_share_a_feed_item(rig: Rig, leader: Leader):

@@ -141,7 +141,7 @@ def test_turn_is_kept_and_passed_on_for_a_key_that_is_not_in_memory(rig: Rig, cl
     assert (after(cluster, 60), stored(rig, TURN)) == ("a x", {})
     for _ in range(2):  # the scan of tickets ends, and the next one finds none
         after(cluster, 60)
-    assert cluster.leader.admission_control.rests
+    assert cluster.leader.admission_control._admission.empty
 
 
 def test_tickets_whose_end_was_not_reported_go_when_needed_or_in_turn(rig: Rig, cluster: Cluster):

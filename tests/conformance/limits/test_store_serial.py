@@ -28,7 +28,8 @@ def test_the_order_is_that_of_the_pushes_within_a_millisecond_whatever_ids_and_p
     for one in "vdut":
         rig.store.push(serial(one))
     assert cluster.drain() == " ".join("zbyaqxcwvdut")
-    assert (rig.store.read_admission(rig.epoch).tickets, cluster.leader.admission_control.rests) == ((), True)
+    assert rig.store.read_admission(rig.epoch).tickets == ()
+    assert cluster.leader.admission_control._admission.empty
 
 
 def test_a_pause_keeps_the_turn_across_leaders_and_frees_the_limit_keys(rig: Rig, cluster: Cluster):

@@ -145,7 +145,7 @@ def test_senders_are_bounded_and_the_forgotten_ones_can_not_be_replayed():
     replays = Replays()
     for n in range(5 * SENDERS_MAX):
         assert replays.accept(f"client-{n}", n + 1)
-    assert len(replays) == SENDERS_MAX
+    assert len(replays._seen) == SENDERS_MAX
     assert not any(replays.accept(f"client-{n}", n + 1) for n in range(5 * SENDERS_MAX))
 
 

@@ -59,7 +59,7 @@ def test_no_free_slot_stays_idle_beside_ready_work(survey, max_batch):
         given_to[part.session, part.pool] += part.jobs
     if sum(given_to.values()) + len(decided.isolated) == max_batch:
         return
-    kept_free = kept.turns.emptying | {part.session for part in decided.isolated}
+    kept_free = kept.turns.emptied_s.keys() | {part.session for part in decided.isolated}
     for view in survey.sessions:
         if view.draining or view.isolating or view.session in kept_free:
             continue

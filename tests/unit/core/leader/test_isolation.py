@@ -39,7 +39,7 @@ def test_an_empty_session_gets_exactly_one_and_nothing_else():
     decided, kept = decide(Survey((session(1), session(2)), {"a": 100}, bad(1, 2)))
     assert [(part.session, part.pool, part.job.id) for part in decided.isolated] == [(1, "a", "bad1")]
     assert {part.session for part in decided.assignments} == {2}
-    assert (kept.turns.emptying, kept.turns.served, kept.turns.closed) == (set(), {1}, {1})
+    assert (set(kept.turns.emptied_s), kept.turns.served, kept.turns.closed) == (set(), {1}, {1})
 
 
 def test_the_least_loaded_session_is_emptied_while_the_others_go_on():
@@ -47,24 +47,24 @@ def test_the_least_loaded_session_is_emptied_while_the_others_go_on():
     decided, kept = decide(Survey(sessions, {"a": 100}, bad(1, 2)))
     assert not decided.isolated
     assert {part.session for part in decided.assignments} == {1, 3}
-    assert kept.turns.emptying == {2}
+    assert set(kept.turns.emptied_s) == {2}
 
 
 def test_a_session_that_is_being_emptied_stays_chosen():
     sessions = (session(1, held=1), session(2, held=2), session(3, held=4))
-    _, kept = decide(Survey(sessions, {"a": 100}, bad(1)), Turns(emptying=frozenset({SessionId(2)})))
-    assert kept.turns.emptying == {2}
+    _, kept = decide(Survey(sessions, {"a": 100}, bad(1)), Turns(emptied_s={SessionId(2): 0.0}))
+    assert set(kept.turns.emptied_s) == {2}
 
 
 def test_an_empty_session_is_better_than_one_that_is_still_being_emptied():
     sessions = (session(1), session(2, held=1))
-    decided, _ = decide(Survey(sessions, {"a": 100}, bad(1)), Turns(emptying=frozenset({SessionId(2)})))
+    decided, _ = decide(Survey(sessions, {"a": 100}, bad(1)), Turns(emptied_s={SessionId(2): 0.0}))
     assert [part.session for part in decided.isolated] == [1]
     assert {part.session for part in decided.assignments} == {2}
 
 
 def test_a_session_is_released_when_no_isolated_job_waits_any_more():
-    decided, kept = decide(Survey((session(1, held=1),), {"a": 100}), Turns(emptying=frozenset({SessionId(1)})))
+    decided, kept = decide(Survey((session(1, held=1),), {"a": 100}), Turns(emptied_s={SessionId(1): 0.0}))
     assert [part.jobs for part in decided.assignments] == [3]
     assert kept.turns == Turns()
 
@@ -80,7 +80,7 @@ def test_only_a_session_that_serves_its_queue_and_takes_work_is_chosen():
         session(7, held=4),
     )
     _, kept = decide(Survey(sessions, {}, bad(1)))
-    assert kept.turns.emptying == {5}
+    assert set(kept.turns.emptied_s) == {5}
 
 
 def test_at_most_half_of_a_queue_s_sessions_are_taken():
@@ -117,7 +117,7 @@ def test_isolated_jobs_beyond_the_batch_wait_for_the_next_one_with_their_session
     decided, kept = plan(survey, Credits(), max_batch=2)
     assert [part.job.id for part in decided.isolated] == ["bad1", "bad2"]
     assert not decided.assignments
-    assert kept.turns.emptying == {3}
+    assert set(kept.turns.emptied_s) == {3}
 
 
 def test_nothing_is_chosen_where_the_queue_is_not_served():

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from callboard.actors.leader.rounds import SessionCache
-from callboard.core.leader.session_cache import KEEP_FROM, CachedSessions, complete, merge
+from callboard.core.leader.session_cache import KEEP_FROM
 from callboard.core.records import LeaderPoll, NodeInfo, SessionId, SessionView, Survey
 
 SESSIONS = st.integers(1, 4)
@@ -56,17 +56,12 @@ class Sessions:
 
 @given(acts=OPERATIONS)
 def test_session_cache_matches_a_full_survey(acts):
-    store, kept = Sessions(2), CachedSessions()
+    store = Sessions(2)
+    cache = SessionCache(store, keep_from=0)
     for operation, at in [*acts, ("read", 0)]:
         if operation == "read":
-            survey = store.survey(known=kept.number)
-            now = merge(kept, survey)
-            if now is None:
-                survey = store.survey(known=0)
-                now = merge(kept, survey)
-            kept = now
-            assert complete(survey, kept).sessions == tuple(store.views.values())
-            assert complete(survey, kept).live is None
+            survey = cache.read(None, 1, counters=False)
+            assert (survey.sessions, survey.live) == (tuple(store.views.values()), None)
         elif operation == "change":
             store.change(at)
         elif operation == "end":
