@@ -52,12 +52,12 @@ class ForeignLeaderWatch(Component):
         self._actor = actor
         self._io: IoThread | None = None
         self._state = ForeignLeader()
-        self._looking = False
+        self._is_checking = False
 
     def stands(self, term: Term | None) -> bool:
         """Observe the current term, and return whether this node may campaign once there is no leader."""
-        if term is not None and not self._looking and not (self._state.ours and self._state.number == term.number):
-            self._looking = True
+        if term is not None and not self._is_checking and not (self._state.ours and self._state.number == term.number):
+            self._is_checking = True
             self._io = self._io or self._actor.io_thread("cluster-rivals")
             self._io.run(partial(self._check_candidacy, term))
         return self.now() >= self._state.stands_from_s
@@ -79,15 +79,15 @@ class ForeignLeaderWatch(Component):
             session = next((view for view in store.sessions() if view.info.boot_id == term.owner), None)
             self._state = checked(before, term, fence, session, self.now(), self.parts.config.lease_ttl_s)
             if self._state.foreign_owner and self._state.foreign_owner != before.foreign_owner:
-                self._tell(term.owner)
+                self._log_foreign_leader(term.owner)
         except QueueError:  # the Heartbeat logs store outages, the Elector backend outages
             self._state = unread(before)
         finally:
             if self._state.ours:
                 self.close()
-            self._looking = False
+            self._is_checking = False
 
-    def _tell(self, owner: str) -> None:
+    def _log_foreign_leader(self, owner: str) -> None:
         leader = next((info for info in self.parts.cluster.nodes() if info.boot_id == owner), None)
         self.emit("cluster.other_store", leader="" if leader is None else leader.node,
                   host="" if leader is None else leader.host, remedy=remedy(self.parts.config.place_option))
@@ -101,8 +101,8 @@ class ClusterActor(Actor):
         super().__init__(name, parts)
         self._renewals: IoThread | None = None
         self._calls: IoThread | None = None
-        self._letters: IoThread | None = None
-        self._post: Broadcasts | None = None
+        self._broadcast_io: IoThread | None = None
+        self._broadcasts: Broadcasts | None = None
         self._foreign_leader: ForeignLeaderWatch | None = None
         self._nudged_s = -math.inf
         self._watch: Subscription | None = None
@@ -115,9 +115,9 @@ class ClusterActor(Actor):
         """Open the threads and watch leadership and membership."""
         self._renewals = self.io_thread("cluster-renew")
         self._calls = self.io_thread("cluster")
-        self._letters = self.io_thread("cluster-post")
-        self._post = Broadcasts(self, self._letters)
-        self._post.due()
+        self._broadcast_io = self.io_thread("cluster-post")
+        self._broadcasts = Broadcasts(self, self._broadcast_io)
+        self._broadcasts.due()
         if self.parts.config.place_option:
             self._foreign_leader = ForeignLeaderWatch(self)
         if self.parts.config.lead:
@@ -243,8 +243,8 @@ class ClusterActor(Actor):
     @handles(BroadcastDue)
     def broadcast_due(self, _message: BroadcastDue) -> None:
         """Retry the subscription, or log refused messages."""
-        if self._post is not None:
-            self._post.due()
+        if self._broadcasts is not None:
+            self._broadcasts.due()
 
     @handles(SendNudge)
     def nudge(self, message: SendNudge) -> None:
@@ -252,9 +252,9 @@ class ClusterActor(Actor):
         wait_s = self._nudged_s + NUDGE_S - self.now()
         if wait_s > 0.0:
             self.later(wait_s, message)
-        elif self._post is not None:
+        elif self._broadcasts is not None:
             self._nudged_s = self.now()
-            self._post.nudge()
+            self._broadcasts.nudge()
 
     @staticmethod
     def _run(io: IoThread | None, call: Callable[[], object]) -> None:
@@ -265,10 +265,10 @@ class ClusterActor(Actor):
         """Close watch and threads; the backend belongs to the node."""
         if self._watch is not None:
             self._watch.close()
-        if self._post is not None:
-            self._post.close()
+        if self._broadcasts is not None:
+            self._broadcasts.close()
         if self._foreign_leader is not None:
             self._foreign_leader.close()
-        for io in (self._renewals, self._calls, self._letters):
+        for io in (self._renewals, self._calls, self._broadcast_io):
             if io is not None:
                 io.close(timeout_s=2.0)  # let the final resign and leave calls finish

@@ -89,7 +89,7 @@ class Heartbeat(Actor):
                 self._end_dead_sessions()
                 session = self.parts.store.open_session(info, ttl_s, reports, known)
             except Conflict as error:
-                self.tell_self(self._taken(started_s, str(error)))
+                self.tell_self(self._read_name_holder(started_s, str(error)))
             except QueueError as error:
                 self.tell_self(OpenAnswered(started_s, error=str(error), broken=isinstance(error, StoreError)))
             else:
@@ -108,7 +108,7 @@ class Heartbeat(Actor):
                           handed_back=released.handed_back, lost=released.lost,
                           quarantined=list(released.quarantined[:20]))
 
-    def _taken(self, started_s: float, error: str) -> OpenAnswered:
+    def _read_name_holder(self, started_s: float, error: str) -> OpenAnswered:
         """Read the session that has this node's name."""
         name = self.parts.info.node
         try:
@@ -140,9 +140,9 @@ class Heartbeat(Actor):
             return answer
 
         def call() -> None:
-            beaten = self._send_beat(session)
-            self.tell_self(beaten)
-            why = "its session has ended" if beaten.ended else beaten.error
+            result = self._send_beat(session)
+            self.tell_self(result)
+            why = "its session has ended" if result.ended else result.error
             answer.set_result(Refused("Unavailable", f"the node could not send a heartbeat: {why}") if why else Done())
 
         self._run(call)
@@ -167,11 +167,11 @@ class Heartbeat(Actor):
             return
         self.later(self.parts.config.session_ttl_s / 4, BeatDue())
         if message.ended:
-            self._over()
+            self._session_ended()
         elif message.error:
             self._failed(message)
         else:
-            self._beaten(message)
+            self._beat_succeeded(message)
 
     @handles(OpenAnswered)
     def opened(self, message: OpenAnswered) -> None:
@@ -198,7 +198,7 @@ class Heartbeat(Actor):
         self._join()
         self.later(0.0, BeatDue())
 
-    def _beaten(self, message: BeatAnswered) -> None:
+    def _beat_succeeded(self, message: BeatAnswered) -> None:
         self.parts.serving[0] = True
         self._broken_since_s = None
         if self._failing:
@@ -244,7 +244,7 @@ class Heartbeat(Actor):
         elif message.started_boot_s - self._broken_since_s > self.parts.config.session_ttl_s:
             self.parts.exit_node(1, message.error)
 
-    def _over(self) -> None:
+    def _session_ended(self) -> None:
         """Abandon all work of a session that the leader has ended, then open a new one."""
         session = self._session
         if session is None:
@@ -272,9 +272,9 @@ class Heartbeat(Actor):
             self.emit("heartbeat.name_taken", error=message.error)
         patience_s = 2 * self.parts.config.session_ttl_s + 2 * self.parts.config.lease_ttl_s
         if message.namesake is not None:
-            self._namesake, lives = wait_for(self._namesake, message.namesake, message.counter,
+            self._namesake, is_alive = wait_for(self._namesake, message.namesake, message.counter,
                                              message.started_boot_s, patience_s)
-            if lives:
+            if is_alive:
                 self.parts.exit_node(1, message.error)
         self.later(0.5, BeatDue())
 

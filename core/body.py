@@ -44,11 +44,11 @@ if TYPE_CHECKING:
 _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 """Types that always decode once encoded. Others, such as dicts, have to be checked."""
 _ELEMENTS_MAX: Final = 1 << 20  # an element takes at least a byte, so the byte limit is reached first
-_HOW: Final = frozenset("cyuzir")
+_DECODING_KEYS: Final = frozenset("cyuzir")
 _OPTIONS: Final = {option.body: option for option in CARRIED}
 _ALIKE_MAX: Final = 256
 _NO_LIMIT: Final = 1 << 40  # for a part; the whole body is limited
-_CANT: Final = (TypeError, ValueError, OverflowError)
+_ENCODE_ERRORS: Final = (TypeError, ValueError, OverflowError)
 """The errors that msgpack raises for values that it can't encode."""
 _PLAIN: Final = b"\x81\xa1a"
 """The prefix of a body whose only key is `a`."""
@@ -117,7 +117,7 @@ def encode_body(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any],
     if annotations is not None and (*arguments, *map(type, arguments.values())) in annotations.alike:
         try:
             data: bytes = packer.pack({"a": arguments, **more})
-        except _CANT:
+        except _ENCODE_ERRORS:
             pass  # the slow path below names the bad argument
         else:
             if len(data) <= FRAME_MAX_BYTES:
@@ -143,7 +143,7 @@ def encode_alike(every: Sequence[dict[str, Any]], more: Mapping[str, Any], annot
         before: bytes = packer.pack_map_header(1 + len(more)) + packer.pack("a")
         behind = b"".join(map(packer.pack, chain.from_iterable(more.items())))
         bodies = [before + packed + behind for packed in map(packer.pack, every)]
-    except _CANT:
+    except _ENCODE_ERRORS:
         return None
     return bodies if max(map(len, bodies)) <= FRAME_MAX_BYTES else None
 
@@ -309,7 +309,7 @@ def _read_more(found: dict[str, Any], arguments: dict[str, Any]) -> Body:
                 options["costs"] = costs_of(given)
         except InvalidArgument as error:
             raise CodecError(f"the job's body has a bad option: {error}", cause=error) from error
-    if _HOW.isdisjoint(found):
+    if _DECODING_KEYS.isdisjoint(found):
         return Body(arguments, options)
     by_place, types, zones, first = found.get("c", 0), found.get("y", {}), found.get("z", []), found.get("i")
     unset = found.get("u", _NOTHING)

@@ -495,8 +495,8 @@ class JobContext(NamedTuple):
         Jobs still running after the grace period are killed and restart elsewhere. To move to another node at once,
         without using up an attempt, save your work and `raise Snooze(0)`. A check takes a few microseconds.
         """
-        sign = stop_sign()
-        return sign is not None and sign.seen(0.0)
+        signal = stop_sign()
+        return signal is not None and signal.seen(0.0)
 
     def wait_stopping(self, timeout: float | timedelta | None = None) -> bool:
         """Block until the node starts shutting down or the timeout passes. Use it as an interruptible pause.
@@ -511,8 +511,8 @@ class JobContext(NamedTuple):
             InvalidArgument: The timeout is not a valid duration.
             QueueError: There is no timeout, and no node runs the job.
         """
-        sign, timeout_s = _awaited_sign(timeout)
-        return sign is not None and sign.seen(timeout_s)
+        signal, timeout_s = _awaited_signal(timeout)
+        return signal is not None and signal.seen(timeout_s)
 
     async def await_stopping(self, timeout: float | timedelta | None = None) -> bool:  # noqa: ASYNC109 - as wait_stopping
         """Wait for the node to start shutting down, without blocking the event loop. See `wait_stopping`.
@@ -523,8 +523,8 @@ class JobContext(NamedTuple):
         Returns:
             True if the node is shutting down.
         """
-        sign, timeout_s = _awaited_sign(timeout)
-        return sign is not None and await sign.aseen(timeout_s)
+        signal, timeout_s = _awaited_signal(timeout)
+        return signal is not None and await signal.aseen(timeout_s)
 
     def progress(self, fraction: float | None = None, message: str = "") -> None:
         """Report the job's progress, as often as you like. `queue.job` and `callboard job` show the latest report.
@@ -549,12 +549,12 @@ class JobContext(NamedTuple):
         self.report({"fraction": _fraction(fraction), "message": progress_message(str(message))})
 
 
-def _awaited_sign(timeout: float | timedelta | None) -> tuple[StopSignal | None, float | None]:
+def _awaited_signal(timeout: float | timedelta | None) -> tuple[StopSignal | None, float | None]:
     timeout_s = None if timeout is None else from_now(timeout, "timeout")
-    sign = stop_sign()
-    if sign is None and timeout_s is None:
+    signal = stop_sign()
+    if signal is None and timeout_s is None:
         raise QueueError("no node runs this job, so this would wait for ever: give it a timeout")
-    return sign, timeout_s
+    return signal, timeout_s
 
 
 def progress_message(text: str) -> str:

@@ -40,9 +40,9 @@ if TYPE_CHECKING:
 
 _COUNTING: Final[tuple[type[Message], ...]] = (*LONG_COMMANDS, RemoveSchedule)
 """Commands that changed nothing if their reply's count is 0."""
-_NOT_KEPT: Final = frozenset(("job_id", "job_ids", "token", "tokens", "tenant", "replace"))
+_OMITTED: Final = frozenset(("job_id", "job_ids", "token", "tokens", "tenant", "replace"))
 """Omitted fields. They may identify people and would outlive their jobs; `replace` is a mode, not a setting."""
-_ABOUT: Final = ("queue", "key", "name", "node")
+_SUBJECT_FIELDS: Final = ("queue", "key", "name", "node")
 
 
 def in_force(store: JobStore, command: Message) -> Message | None:  # noqa: PLR0911 - one for each setting
@@ -109,8 +109,8 @@ def record_command(store: JobStore, command: Message, before: Message | None, by
     if command == before or late or (isinstance(command, (*_COUNTING, StopKey, RunSchedule)) and not done.count):
         return
     fields = _fields(command)
-    about = next((str(fields[name]) for name in _ABOUT if fields.get(name)), "")
-    record(store, Changed(type(command).__name__, about, printable(by)[:BY_MAX], fields,
+    subject = next((str(fields[name]) for name in _SUBJECT_FIELDS if fields.get(name)), "")
+    record(store, Changed(type(command).__name__, subject, printable(by)[:BY_MAX], fields,
                           None if before is None else _fields(before),
                           done.count if isinstance(command, _COUNTING) else 1))
 
@@ -127,4 +127,4 @@ def record_entry(store: JobStore, row: ScheduleRow, was: ScheduleRow | None, by:
 
 
 def _fields(command: Message) -> dict[str, Any]:
-    return {name: value for name, value in structs.asdict(command).items() if name not in _NOT_KEPT}
+    return {name: value for name, value in structs.asdict(command).items() if name not in _OMITTED}

@@ -66,9 +66,9 @@ class Broadcasts(Component):
         super().__init__(actor)
         parts = actor.parts
         self._io = io
-        self._me = parts.info.boot_id
+        self._boot_id = parts.info.boot_id
         self._filter = BroadcastFilter(parts.cluster.cluster_id, parts.keys, parts.replays)
-        self._sender = Sender(parts.cluster.cluster_id, self._me, parts.keys)
+        self._sender = Sender(parts.cluster.cluster_id, self._boot_id, parts.keys)
         self._subscription: Subscription | None = None
         self._failing = self._closed = False
         self._lock = threading.Lock()
@@ -126,11 +126,11 @@ class Broadcasts(Component):
         if data.startswith(PROGRAM_MARK):
             return
         try:
-            sealed = unseal(data)
+            signed = unseal(data)
         except CodecError:
             self._refuse("not readable")
             return
-        if sealed.envelope.target not in ("", self._me) or sealed.envelope.sender == self._me:
+        if signed.envelope.target not in ("", self._boot_id) or signed.envelope.sender == self._boot_id:
             return
         with self._lock:
             full = self._waiting >= WAITING_MAX
@@ -139,7 +139,7 @@ class Broadcasts(Component):
         if full:
             self._refuse("too many at once")
         else:
-            self._io.run(partial(self._take, sealed))
+            self._io.run(partial(self._verify, signed))
 
     def _refuse(self, reason: str) -> None:
         with self._lock:
@@ -147,13 +147,13 @@ class Broadcasts(Component):
             if self._refusals.due_s is not None:
                 self.later(EVERY_S, BroadcastDue())
 
-    def _take(self, sealed: SignedEnvelope) -> None:
+    def _verify(self, signed: SignedEnvelope) -> None:
         with self._lock:
             self._waiting -= 1
         if self._closed:
             return
-        envelope = sealed.envelope
-        reason = self._filter.refusal(sealed, self._known, self.parts.clock.wall_s())
+        envelope = signed.envelope
+        reason = self._filter.refusal(signed, self._known, self.parts.clock.wall_s())
         if reason:
             self._refuse(reason)
             return
@@ -191,7 +191,7 @@ class Broadcasts(Component):
 
     def _nudged(self, nudge: Nudge) -> None:
         self.tell(HEARTBEAT, BeatDue())
-        if nudge.given is None or nudge.witness != self._me:
+        if nudge.given is None or nudge.witness != self._boot_id:
             return
         try:
             self.emit("order.given", **order_event(order_of(nudge.given), nudge.given.by, nudge.given.count))
@@ -207,8 +207,8 @@ class Broadcasts(Component):
         if len(self._asked) >= ASKED_MAX:
             self._reply(envelope, Refused("QueueFull", f"{ASKED_MAX} requests are being answered; try again later"))
             return
-        if (about := event_fields(message)) is not None and isinstance(message, CLIENT_MESSAGES):
-            self.emit("cluster.command", sender=envelope.sender, **about)
+        if (fields := event_fields(message)) is not None and isinstance(message, CLIENT_MESSAGES):
+            self.emit("cluster.command", sender=envelope.sender, **fields)
         answer = self.parts.answer(message)
         if answer is not None:
             self._reply(envelope, answer)
@@ -240,8 +240,8 @@ class Broadcasts(Component):
             self._send(Kind.REPLY, part, target=envelope.sender, correlation=envelope.correlation, part=number,
                        parts=len(parts))
 
-    def _send(self, kind: Kind, body: bytes, **about: Any) -> None:
+    def _send(self, kind: Kind, body: bytes, **fields: Any) -> None:
         try:
-            self.parts.cluster.broadcast(self._sender.seal(kind, body, self.parts.clock.wall_s(), **about))
+            self.parts.cluster.broadcast(self._sender.seal(kind, body, self.parts.clock.wall_s(), **fields))
         except QueueError as error:
             self.emit("cluster.send_failed", kind=kind.name.lower(), error=str(error))

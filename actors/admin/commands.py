@@ -298,7 +298,7 @@ class Commands:
     def __init__(self, parts: Parts) -> None:
         """Store the node's components."""
         self._parts = parts
-        self._aside: IoThread | None = None
+        self._bulk_io: IoThread | None = None
         self._closed = threading.Event()
 
     def carry_out(
@@ -312,8 +312,8 @@ class Commands:
             return self._status(leading=leading, session=session)
         if not isinstance(message, LONG_COMMANDS):
             return self._answer(message)
-        if self._aside is None:
-            self._aside = IoThread("orders", lambda _error: None)
+        if self._bulk_io is None:
+            self._bulk_io = IoThread("orders", lambda _error: None)
         answer: Future[Message] = Future()
 
         def call() -> None:
@@ -322,14 +322,14 @@ class Commands:
             except Exception as error:  # noqa: BLE001 - passed on to the requester
                 answer.set_exception(error)
 
-        self._aside.run(call)
+        self._bulk_io.run(call)
         return answer
 
     def close(self) -> None:
         """Stop the bulk command thread once its work is done."""
         self._closed.set()
-        if self._aside is not None:
-            self._aside.close()
+        if self._bulk_io is not None:
+            self._bulk_io.close()
 
     def _answer(self, message: Message, sleep: Sleep | None = None) -> Message:
         store, by = self._parts.store, f"a client of {self._parts.info.node}"  # a message names no sender

@@ -70,7 +70,7 @@ class AdmissionControl:
         self._prefetches = prefetches
         self._admission: Admission | None = None
         self._unanswered: RoundWrite | None = None
-        self._doubtful: set[str] = set()
+        self._suspects: set[str] = set()
         """Jobs that hold keys but appear not to be running."""
         self._delayed: dict[str, int] = {}
         """The due times of the key holders that were delayed at the last sweep."""
@@ -137,20 +137,20 @@ class AdmissionControl:
             return True
         rows, now_ms = self._rows_of(feed, read_ms)
         self._counter.drop_erased(feed)
-        ordered = [one for one in feed if one.job_id == LIMITED and one.state is JobState.RUNNING]
+        reloads = [one for one in feed if one.job_id == LIMITED and one.state is JobState.RUNNING]
         self._is_used |= bool(feed)
-        admission = self._known(writer.epoch, now_ms, reload=bool(ordered))
+        admission = self._take_state(writer.epoch, now_ms, reload=bool(reloads))
         if unread := [job_id for job_id in admission.prefetch.ids if job_id not in rows]:
             rows |= self._rows(unread)[0]
         admission.prefetch.taken_over(rows.values())
         # Include throttling reports, which count only while the job holds its keys.
         waiting = [one for one in feed if one.state in {JobState.DELAYED, JobState.RUNNING} and one.job_id != LIMITED]
         steps = _steps_for_changes(admission, rows, waiting, now_ms)
-        stopped = admission.stopped(now_ms) if ordered else set[str]()
+        stopped = admission.stopped(now_ms) if reloads else set[str]()
         steps += self._stop(admission, _throttled(admission, rows, waiting) | stopped, steps, now_ms)
         steps += [] if steps or more else self._still_delayed(admission, now_ms)
         if steps:  # apply these alone first: a job that restarts just now keeps its keys
-            self._carry_out(admission, writer, [*waiting, *ordered] if stopped else waiting, steps)
+            self._carry_out(admission, writer, [*waiting, *reloads] if stopped else waiting, steps)
             return True
         self._keys.load_tickets_of(
             admission, (one.job_id.removeprefix(LIMITED) for one in feed if _ended_waiting(one, rows)))
@@ -159,7 +159,7 @@ class AdmissionControl:
         steps = self.kept_turns.advance(admission, steps, feed, now_ms)
         steps += admission.prefetch.promote(rows, now_ms)
         wait_lists = len(admission.waiting.lengths)
-        steps += self._admit(admission, steps, now_ms, {} if ordered else heads_in(heads))
+        steps += self._admit(admission, steps, now_ms, {} if reloads else heads_in(heads))
         steps += self._put_back(admission, steps, now_ms)
         steps += self._requeue(admission, steps, now_ms)
         self.gather_s = 0.0 if more else _gather_s(admission, steps)
@@ -169,11 +169,11 @@ class AdmissionControl:
         next_ms = admission.next_ms(now_ms)
         self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
         emptied = len(admission.waiting.lengths) < wait_lists  # an empty list may have used up the turns of others
-        if (self._admission is None or self._doubtful or self._delayed or self._keys.unchecked
+        if (self._admission is None or self._suspects or self._delayed or self._keys.unchecked
                 or admission.serial.has_more or self._keys.is_due(admission, now_ms)):
             return True
-        enlisted = any(step.list_name not in {ADMITTED, GONE} for step in steps)
-        return enlisted or ((bool(steps) or emptied) and admission.has_room(now_ms))
+        has_requeued = any(step.list_name not in {ADMITTED, GONE} for step in steps)
+        return has_requeued or ((bool(steps) or emptied) and admission.has_room(now_ms))
 
     def _clean_up(self, admission: Admission, epoch: Epoch, now_ms: int) -> None:
         """After a stored round, drop emptied wait lists that no round reads, such as a paused queue's, and old keys."""
@@ -210,7 +210,7 @@ class AdmissionControl:
         idle = sorted(set(admission.idle()) - {step.row.id for step in decided})[:IDS_MAX]
         return [admission.requeue(row, now_ms) for row, state in self._holders(idle) if state is JobState.READY]
 
-    def _known(self, epoch: Epoch, now_ms: int, *, reload: bool) -> Admission:
+    def _take_state(self, epoch: Epoch, now_ms: int, *, reload: bool) -> Admission:
         """Take the state, which `_carry_out` restores on success. `reload` reloads it after an admin command."""
         admission, self._admission = self._admission, None  # after a failed round, the state is unknown
         read = admission is None or reload
@@ -218,7 +218,7 @@ class AdmissionControl:
             view = self._store.read_admission(epoch)
             admission = Admission(view, prefetches=self._prefetches)
             self._keys.begin(admission, epoch, view.admitted, now_ms)
-            self._counter.goes_by(admission)
+            self._counter.reloaded(admission)
         admission.evict()
         if admission.capacity.stops.all and (read or admission.capacity.stops.any_over(now_ms)):
             tidy_stops(self._store)  # its changes arrive through the change feed
@@ -318,15 +318,15 @@ class AdmissionControl:
         The report may only be late, so each suspect is checked again after all pending changes are processed.
         """
         moved = {step.row.id for step in decided}
-        steps = [step for row in _not_running(self._holders(self._doubtful - moved))
+        steps = [step for row in _not_running(self._holders(self._suspects - moved))
                  if (step := admission.on_change(row, JobState.FORGOTTEN, 0, now_ms))]
-        self._doubtful = set()
+        self._suspects = set()
         if now_ms - self._checked_ms >= CHECK_S * 1000:
             self._checked_ms = now_ms
             holders = list(self._holders(admission.inside))
-            self._doubtful = {row.id for row in _not_running(holders)}
+            self._suspects = {row.id for row in _not_running(holders)}
             self._delayed = {row.id: due_ms for row, due_ms in self._due_times(holders)}
-            self._check_claims(admission)
+            self._check_reservations(admission)
             self._keys.scan_tickets(admission)
         return steps + self._check_tickets(admission)
 
@@ -341,7 +341,7 @@ class AdmissionControl:
         self._keys.load_tickets_of(admission, ended)
         return [step for job_id in ended if (step := admission.pass_turn(job_id))]
 
-    def _check_claims(self, admission: Admission) -> None:
+    def _check_reservations(self, admission: Admission) -> None:
         """Drop the reservations of jobs that are no longer waiting."""
         ids = list(admission.reservations.wait_lists)
         states = states_of(self._store, ids)
@@ -430,12 +430,12 @@ def _throttled(admission: Admission, rows: Mapping[str, LimitedRow], feed: Seque
             for job_id in admission.throttled(row, int(data or b"0"))}
 
 
-def _steps_for_changes(admission: Admission, rows: Mapping[str, LimitedRow], change: Sequence[JobChange],
+def _steps_for_changes(admission: Admission, rows: Mapping[str, LimitedRow], feed: Sequence[JobChange],
                        now_ms: int) -> list[AdmissionStep]:
     """Return one step per key holder: for the first change that releases its keys, else for its start."""
     steps: dict[str, AdmissionStep] = {}
     started: dict[str, AdmissionStep] = {}
-    for one in change:
+    for one in feed:
         if one.job_id == LIMITED and one.state is JobState.WAITING and (new := unpack_joined(one.data)):
             admission.waiting.join(new)
         row = rows.get(one.job_id.removeprefix(LIMITED))

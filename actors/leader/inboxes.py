@@ -41,7 +41,7 @@ _ENDED_READER: Final = LIMITED + READER
 
 
 def inboxes_to_check(found: FlowChanges) -> list[str]:
-    """Return the boxes whose readers have ended, and those whose postponed check is due."""
+    """Return the inboxes whose readers have ended, and those whose postponed check is due."""
     ids = [one.job_id.removeprefix(LIMITED) for one in found.feed
            if one.job_id.startswith(_ENDED_READER) and one.state not in LIVE]
     ids += [call.mailbox_id for entry in found.calls if entry.id.startswith(READER) and entry.position <= found.now_ms

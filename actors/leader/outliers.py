@@ -110,7 +110,7 @@ class OutlierDetector:
                 self._parts.emit(DISPATCHER, "dispatcher.node_restored", of_node=one.node, pool=one.pool)
 
     def _find_due(self, now_s: float) -> None:
-        """Note from when each queue has a retry to place."""
+        """Record from when each queue has a retry to place."""
         self._retry_s = {}
         for _, retry, _ in self._retries.values():
             if retry.token not in self._placed and now_s < retry.due_s + RETRY_S:

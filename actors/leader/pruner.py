@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 _FIRST: Final = 20
 """Job batches in the first tag sweep. Each has up to 500 jobs."""
-_RESTS: Final = 4
+_PAUSE_FACTOR: Final = 4
 """The pause after a page of a sweep, as a multiple of its duration."""
 _REST_MIN_S: Final = 0.05
 CHECK_S: Final = 60.0
@@ -77,7 +77,7 @@ class SweepPacer:
         if not self.budget.goes_on(more=more, removed=removed):
             return math.inf
         now_s = self._clock.boot_s()
-        pause_s = max(_REST_MIN_S, _RESTS * (now_s - began_s))
+        pause_s = max(_REST_MIN_S, _PAUSE_FACTOR * (now_s - began_s))
         self._at_s, self._goes_on = now_s + pause_s, True
         return pause_s
 
@@ -163,7 +163,7 @@ class Pruner:
     def __init__(self, parts: Parts) -> None:
         """Start with a small batch, like the `Assigner`."""
         self._parts = parts
-        self._most = batch_size.FIRST
+        self._batch_size = batch_size.FIRST
         self._due_s = math.inf
         self._pruned = 0
         self._logged_s = 0.0
@@ -267,16 +267,17 @@ class Pruner:
         return pause_s
 
     def _prune_batch(self, epoch: Epoch) -> float:
-        config, clock, most, scan = self._parts.config, self._parts.clock, self._most, self._scan
+        config, clock, most, scan = self._parts.config, self._parts.clock, self._batch_size, self._scan
         started_s = clock.boot_s()
-        self._most = max(batch_size.LEAST, most // 2)  # in case this batch fails, perhaps by taking too long
-        went = self._parts.store.prune(epoch, most, scan)
+        self._batch_size = max(batch_size.LEAST, most // 2)  # in case this batch fails, perhaps by taking too long
+        removed = self._parts.store.prune(epoch, most, scan)
         check_pruned(self._parts.store, scan.finished.chosen, scan.failed.chosen, epoch)
-        now_s, more = clock.boot_s(), scan.more or went >= most
-        self._most = batch_size.next_size(most, went, now_s - started_s, config.lease_ttl_s, config.assign_batch_max)
-        self._pruned += went
-        self._tags.pacer.budget.pruned(went)
-        self._large.pacer.budget.pruned(went)
+        now_s, more = clock.boot_s(), scan.more or removed >= most
+        self._batch_size = batch_size.next_size(most, removed, now_s - started_s, config.lease_ttl_s,
+                                                config.assign_batch_max)
+        self._pruned += removed
+        self._tags.pacer.budget.pruned(removed)
+        self._large.pacer.budget.pruned(removed)
         if self._pruned and (not more or now_s - self._logged_s >= config.prune_s):
             self._parts.emit(DISPATCHER, "dispatcher.pruned", jobs=self._pruned)
             self._pruned, self._logged_s = 0, now_s

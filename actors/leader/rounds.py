@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 POLL_S: Final = 10.0
 """Fallback poll interval if notifications are reliable."""
-_LEAST_S: Final = 0.01
+_POLL_MIN_S: Final = 0.01
 POLL_GAP_S: Final = 0.01
 """Minimum interval between checks for due jobs, however many notifications arrive."""
 
@@ -74,16 +74,16 @@ class KnownHours:
         self.until_s = began_s + next_change_s(found.values())  # from before the read: too early, never too late
         closed = closed_of(found)
         self.changed |= (found.keys(), closed) != (self.queues.keys(), self.closed)
-        self._tell(found, closed)
+        self._log_changes(found, closed)
         self.queues, self.closed = found, closed
 
     def again_s(self) -> float:
         """Return the seconds until the next read."""
         parts = self._parts
         poll_s = POLL_S if parts.store.notifications_reliable() else parts.config.poll_s
-        return min(max(self.until_s - parts.clock.boot_s(), _LEAST_S), poll_s)
+        return min(max(self.until_s - parts.clock.boot_s(), _POLL_MIN_S), poll_s)
 
-    def _tell(self, found: dict[str, Opening], closed: frozenset[str]) -> None:
+    def _log_changes(self, found: dict[str, Opening], closed: frozenset[str]) -> None:
         emit = self._parts.emit
         for queue in sorted(self.closed - closed):
             emit(DISPATCHER, "dispatcher.queue_opened", queue=queue)
@@ -105,28 +105,28 @@ class SessionCache:
         """Start empty. With `keep_from` or more sessions, only changed ones are read."""
         self._keep_from = keep_from
         self._store = store
-        self._kept = CachedSessions()
+        self._cached = CachedSessions()
 
     def begin(self) -> None:
         """Clear the cache for a new term."""
-        self._kept = CachedSessions()
+        self._cached = CachedSessions()
 
     def polled(self, poll: LeaderPoll) -> None:
         """Replace the cache with a full read, which also picks up unrecorded changes."""
-        self._kept = keep(poll.number, poll.sessions)
+        self._cached = keep(poll.number, poll.sessions)
 
     def read(self, epoch: Epoch, ready_limit: int, *, counters: bool) -> Survey:
         """Return `LeaderStore.survey` with all sessions. `counters` forces fresh heartbeat counters."""
         if counters:
-            self._kept = self._kept._replace(number=0)
-        known = self._kept.number if len(self._kept.views) >= self._keep_from else None
+            self._cached = self._cached._replace(number=0)
+        known = self._cached.number if len(self._cached.views) >= self._keep_from else None
         survey = self._store.survey(epoch, ready_limit, known)
-        kept = merge(self._kept, survey)
-        if kept is None:
+        cached = merge(self._cached, survey)
+        if cached is None:
             survey = self._store.survey(epoch, ready_limit, 0)
-            kept = keep(survey.number, survey.sessions)
-        self._kept = kept
-        return survey if survey.live is None else survey._replace(sessions=tuple(kept.views.values()), live=None)
+            cached = keep(survey.number, survey.sessions)
+        self._cached = cached
+        return survey if survey.live is None else survey._replace(sessions=tuple(cached.views.values()), live=None)
 
 
 class Delivery(Component):
@@ -169,7 +169,7 @@ class Delivery(Component):
         except QueueFull:
             taken = False
         if not taken:  # the Worker is restarting, and will reconcile with the store
-            self.emit("dispatcher.worker_away", pool=pool, jobs=len(TakenJobs(message.hands)))
+            self.emit("dispatcher.worker_away", pool=pool, jobs=len(TakenJobs(message.ranges)))
 
     @handles(ReportDue)
     def report(self, _message: ReportDue) -> None:
@@ -277,7 +277,7 @@ class Rounds(Component):
             return self.state.ahead if is_eager else Plan(), 0
         seen = None if write.needs_survey else self.state.presumed()
         if seen is None:
-            seen = self._note(self._survey(epoch))
+            seen = self._record_survey(self._survey(epoch))
             self.state = self.state.prepared(self.delivery.session, self._unprepared_queues())
         expected = without_closed(seen._replace(ready=Counter(seen.ready) + Counter(write.admitted)), self.hours.closed)
         plan = self._plan(expected) if write.route is None else write.route(expected, self._plan)
@@ -305,7 +305,7 @@ class Rounds(Component):
         self.due_at_s = max(now_s + next_s, self.now() + 0.001)  # the store's answer may have taken longer than that
         self._poll_again()
 
-    def _note(self, survey: Survey) -> Survey:
+    def _record_survey(self, survey: Survey) -> Survey:
         """Record a survey, and return it with only the sessions that may receive jobs."""
         seen = self._eligible(survey)
         single_node = all(view.session == self.delivery.session for view in survey.sessions)
@@ -331,7 +331,7 @@ class Rounds(Component):
             usual = self._plan(seen)
             return usual
 
-        plan = self._flows.admission.plan(self._note(survey), decide)
+        plan = self._flows.admission.plan(self._record_survey(survey), decide)
         if plan != usual or not self._outliers.steers():
             return plan
         plan = self._outliers.steer(plan, self._detector.trusted(survey), self._credits.turns.closed)
@@ -396,8 +396,8 @@ class Rounds(Component):
         if ready and self.hours.closed and self.state.idle:  # they may all be of closed queues
             survey = self._survey(epoch)
             ready = bool(survey.ready or survey.isolated)
-        some = ready or not seen.due_s or (seen.unroutable and self._rerouter.due(self.now()))
-        if some and self.state.waits:
+        has_work = ready or not seen.due_s or (seen.unroutable and self._rerouter.due(self.now()))
+        if has_work and self.state.waits:
             self.state = self.state.woken()
             self.tell(DISPATCHER, Round())
         elif self.rests():

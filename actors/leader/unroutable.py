@@ -65,7 +65,7 @@ class Rerouter:
             closed: Queues outside their opening hours.
         """
         found = with_needs(self._parts.store, self._parts.store.unroutable_jobs(), survey.sessions, self._needs)
-        self._tell(found, survey)
+        self._log_missing(found, survey)
         found = found._replace(groups=tuple(group for group in found.groups if group.queue not in closed))
         plan, more = unroutable.reroute(found, trusted.sessions, emptying, max_batch=self._assigner.most,
                                         offered=self._offers(found, now_s))
@@ -81,7 +81,7 @@ class Rerouter:
     def _again_s(self, found: UnroutableJobs, plan: Plan) -> float:
         """Return the next interval, doubled whenever a group has not shrunk since jobs were assigned from it."""
         jobs = {group.list_name: group.jobs for group in found.groups}
-        given = {order.list_name: jobs[order.list_name] for order in plan.reroutes}
+        given = {reroute.list_name: jobs[reroute.list_name] for reroute in plan.reroutes}
         back = any(self._given.get(wait_list, unroutable.GROUP_COUNT_MAX) <= count < unroutable.GROUP_COUNT_MAX
                    for wait_list, count in given.items())
         self._wait_s = next_pause_s(self._wait_s, AGAIN_S, self._pause_s) if back else AGAIN_S
@@ -99,7 +99,7 @@ class Rerouter:
         self._offered_s |= dict.fromkeys(offers, now_s)
         return offers
 
-    def _tell(self, found: UnroutableJobs, survey: Survey) -> None:
+    def _log_missing(self, found: UnroutableJobs, survey: Survey) -> None:
         """Log each group that no node can run, once until that changes."""
         unknown = unroutable.unknown(found, survey.sessions)
         for group in unknown:

@@ -40,11 +40,11 @@ class WaiterCounter:
         self._store = store
         self._minute: int | None = None
         self._names = Names(())
-        self._began: Counter[str] = Counter()
+        self._admitted: Counter[str] = Counter()
         self._written: dict[str, int] = {}
         self._next_ms = self._written_ms = self._recounted_ms = -math.inf
 
-    def goes_by(self, admission: Admission) -> None:
+    def reloaded(self, admission: Admission) -> None:
         """Reset after the leader has reloaded its admission state."""
         self._names, self._written = Names(admission.capacity.rows.values()), {}
         self._next_ms = -math.inf
@@ -53,28 +53,28 @@ class WaiterCounter:
         """Count the jobs that these steps admitted."""
         for step in steps:
             if step.list_name == ADMITTED != step.row.list_name and step.row.id in moved:
-                self._began.update({self._names.of(key) for key in spec_of(step.row.key_spec).keys})
+                self._admitted.update({self._names.of(key) for key in spec_of(step.row.key_spec).keys})
 
     def drop_erased(self, feed: Iterable[JobChange]) -> None:
         """Forget the counts of the keys that were erased."""
-        for name in erased_among(self._began, feed):
-            del self._began[name]
+        for name in erased_among(self._admitted, feed):
+            del self._admitted[name]
 
     def is_due(self, now_ms: int) -> bool:
         """Return whether a past minute has admissions that are not stored yet."""
-        return bool(self._began) and now_ms // MINUTE_MS != self._minute
+        return bool(self._admitted) and now_ms // MINUTE_MS != self._minute
 
     def turn(self, admission: Admission, epoch: Epoch, now_ms: int) -> None:
         """Store a finished minute's admitted and waiting counts for the history. Store errors propagate."""
         minute, self._minute = self._minute, now_ms // MINUTE_MS
         if minute is None or minute == self._minute:
             return
-        began, self._began = self._began, Counter()
+        admitted, self._admitted = self._admitted, Counter()
         lengths: Mapping[str, int] = admission.waiting.lengths
         if admission.waiting.of_key and sum(lengths.values()) < WAITING_MAX:  # `store_counts` corrects larger counts
             lengths = self._store.read_wait_lists([], lengths_of=FOR_ADMISSION).lengths
         waiting = {one.name: one.jobs for one in waiter_groups(lengths, self._names)}
-        if used := {name: KeyUse(began[name], waiting.get(name, 0)) for name in sorted({*began, *waiting})}:
+        if used := {name: KeyUse(admitted[name], waiting.get(name, 0)) for name in sorted({*admitted, *waiting})}:
             self._store.apply_changes([Change([put_keys(minute, used)])], epoch)
 
     def store_counts(self, admission: Admission, epoch: Epoch, now_ms: int) -> None:

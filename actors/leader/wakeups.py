@@ -45,17 +45,17 @@ def wake(store: FlowStore, writer: RoundWriter, found: FlowChanges, concluded: C
     """
     due = {entry: call_in(entry) for entry in found.calls if entry.position <= found.now_ms}
     parents = calls_for_parents(found.feed, concluded) + _calls_after_purge(store, writer.epoch, found)
-    meant = waiters(store, [*filter(None, due.values()), *parents])
+    waits_of = waiters(store, [*filter(None, due.values()), *parents])
     completed = completed_children(found.feed)
-    _drop_gathered(writer, meant, [call for call in parents if call.mailbox_id in completed])
+    _drop_gathered(writer, waits_of, [call for call in parents if call.mailbox_id in completed])
     calls: list[tuple[KvEntry | None, WakeRequest]] = [(entry, call) for entry, call in due.items() if call is not None]
-    calls += [(None, call) for call in parents if meant[call]]
+    calls += [(None, call) for call in parents if waits_of[call]]
     if unreadable := [Drop(WAKES, entry.id) for entry, call in due.items() if call is None]:
         writer.add(RoundWrite((Change(unreadable),)))
     if not calls:
         return
-    seen = _seen(store, {call: meant[call] for _, call in calls}, found.now_ms)
-    sleepers = {waiter_of(one): one for one in chain(*meant.values())}
+    seen = _seen(store, {call: waits_of[call] for _, call in calls}, found.now_ms)
+    sleepers = {waiter_of(one): one for one in chain(*waits_of.values())}
     wakeups = {job_id: change for job_id, one in sleepers.items() if (change := wake_up(one, seen)) is not None}
     refused: set[str] = set()
     for part in list(in_parts(list(wakeups)))[:-1]:  # too many for one write
@@ -64,18 +64,18 @@ def wake(store: FlowStore, writer: RoundWriter, found: FlowChanges, concluded: C
     delayed = {job_id: change for job_id, change in wakeups.items() if seen.states[job_id] is JobState.DELAYED}
     changes = list(wakeups.values())
     for entry, call in calls:
-        jobs = list(map(waiter_of, meant[call]))
+        jobs = list(map(waiter_of, waits_of[call]))
         changes += after_call(entry, call, seen, [delayed[job_id] for job_id in jobs if job_id in delayed],
                               again=stays(jobs, refused, seen))
     writer.add(RoundWrite(tuple(changes), readies_others=bool(delayed)))
 
 
-def _drop_gathered(writer: RoundWriter, meant: dict[WakeRequest, list[KvEntry]],
+def _drop_gathered(writer: RoundWriter, waits_of: dict[WakeRequest, list[KvEntry]],
                    completions: Sequence[WakeRequest]) -> None:
-    """Delete the waits that these completions end without waking their jobs, and remove them from `meant`."""
-    over = [one for call in completions for one in meant[call] if is_gathered(one)]
+    """Delete the waits that these completions end without waking their jobs, and remove them from `waits_of`."""
+    over = [one for call in completions for one in waits_of[call] if is_gathered(one)]
     if over:
-        meant.update({call: [one for one in meant[call] if not is_gathered(one)] for call in completions})
+        waits_of.update({call: [one for one in waits_of[call] if not is_gathered(one)] for call in completions})
         writer.add(RoundWrite(tuple(Change([Drop(AWAITS, one.id)], [Expect(AWAITS, one.id, one.version)])
                                     for one in over)))
 
@@ -110,9 +110,9 @@ def _calls_after_purge(store: FlowStore, epoch: Epoch, found: FlowChanges) -> li
     return [WakeRequest(job_id, "") for job_id in parents]
 
 
-def _seen(store: FlowStore, meant: Mapping[WakeRequest, Sequence[KvEntry]], now_ms: int) -> WakeSnapshot:
+def _seen(store: FlowStore, waits_of: Mapping[WakeRequest, Sequence[KvEntry]], now_ms: int) -> WakeSnapshot:
     """Read the states of the calls' mailbox owners and waiters."""
-    job_ids = [*(call.mailbox_id for call in meant), *(waiter_of(one) for some in meant.values() for one in some)]
+    job_ids = [*(call.mailbox_id for call in waits_of), *(waiter_of(one) for some in waits_of.values() for one in some)]
     states = states_of(store, list(dict.fromkeys(job_ids)))
     delayed = [job_id for job_id, state in states.items() if state is JobState.DELAYED]
     holders = holds_of(store, delayed)

@@ -73,7 +73,7 @@ class CompletionLog:
                 if ran is not None and job is not None:
                     runs.append((job, ran))
             else:
-                self._tell(outcome, job, ran, detail=detail)
+                self._log_outcome(outcome, job, ran, detail=detail)
         if completed:
             self._completed(completed)
         if runs and self._meter is not None:
@@ -112,7 +112,7 @@ class CompletionLog:
             self._meter.add_alike(job, seen, run.jobs - len(seen))
         return job.queue, job.name
 
-    def _tell(self, outcome: Outcome, job: TakenJob | None, ran: Span | None, *, detail: bool) -> None:
+    def _log_outcome(self, outcome: Outcome, job: TakenJob | None, ran: Span | None, *, detail: bool) -> None:
         """Count and log an outcome that needs more than the count of completed jobs."""
         end = job_end(job, outcome)
         error = error_fields(end.error)

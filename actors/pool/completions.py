@@ -34,7 +34,7 @@ class CompletionBuffer:
         self._others: list[RunEnd] = []
         self._reserved: list[Token] = []
         self._progress: dict[Token, tuple[float | None, str]] = {}
-        self._telling: dict[Token, tuple[float | None, str]] = {}  # being written to the store
+        self._in_flight: dict[Token, tuple[float | None, str]] = {}  # being written to the store
 
     def on_ends(self, completed: Sequence[TokenRange], others: Sequence[RunEnd]) -> None:
         """Buffer finished runs. Called on the executor's thread."""
@@ -74,17 +74,17 @@ class CompletionBuffer:
     def progress(self) -> dict[Token, tuple[float | None, str]]:
         """Return each job's latest progress since the last call: a fraction, if known, and a message."""
         with self._lock:
-            self._telling, self._progress = self._progress, {}
-            return self._telling
+            self._in_flight, self._progress = self._progress, {}
+            return self._in_flight
 
     def progress_stored(self) -> None:
         """Record that the last result of `progress` has been stored."""
         with self._lock:
-            self._telling = {}
+            self._in_flight = {}
 
     def with_progress(self, outcomes: list[Outcome | Completed]) -> list[Outcome | Completed]:
         """Attach each job's unstored progress to its outcome. Sent separately, it would arrive too late."""
-        if not (self._progress or self._telling):  # the hot path; a job's progress is buffered before its end
+        if not (self._progress or self._in_flight):  # the hot path; a job's progress is buffered before its end
             return outcomes
         with self._lock:
             return [updated for outcome in outcomes for updated in self._with_progress(outcome)]
@@ -92,8 +92,8 @@ class CompletionBuffer:
     def _with_progress(self, end: Outcome | Completed) -> list[Outcome | Completed]:
         if not isinstance(end, Completed):
             token = end.held.token
-            return [end._replace(progress=self._progress.pop(token, None) or self._telling.get(token))]
-        if end.tokens.among(self._progress) or end.tokens.among(self._telling):
+            return [end._replace(progress=self._progress.pop(token, None) or self._in_flight.get(token))]
+        if end.tokens.among(self._progress) or end.tokens.among(self._in_flight):
             return [updated for outcome in end.each() for updated in self._with_progress(outcome)]
         return [end]
 

@@ -55,10 +55,10 @@ class Fetcher:
         self._waits = False
         self._runs = False
         self._full = False  # a fetch reached its byte limit, and the Worker has not seen that yet
-        self._given: Subscription | None = None
+        self._subscription: Subscription | None = None
         self._subscribed_session: SessionId | None = None
         self._healed: set[Token] = set()
-        self._telling = threading.Lock()
+        self._lock = threading.Lock()
 
     def subscribe(self, session: SessionId, pool: str) -> None:
         """Subscribe to the jobs dispatched directly to this pool in a new session."""
@@ -66,9 +66,9 @@ class Fetcher:
         self._healed.clear()
         self._subscribed_session = session
 
-        def given(job: TakenJob) -> None:
+        def on_dispatch(job: TakenJob) -> None:
             """Start a job, on the listener thread, unless reconciliation found it first: it may have ended since."""
-            with self._telling:
+            with self._lock:
                 if session != self._subscribed_session or job.token in self._healed:
                     return
                 if job.body.startswith(SEALED):  # this node can't decrypt it
@@ -76,14 +76,14 @@ class Fetcher:
                 else:
                     self._start(job)
 
-        self._given = self._store.subscribe_dispatch(session, pool, given)
+        self._subscription = self._store.subscribe_dispatch(session, pool, on_dispatch)
 
     def close(self) -> None:
         """Unsubscribe. No job is started after this returns."""
-        with self._telling:
+        with self._lock:
             self._subscribed_session = None
-        if self._given is not None:
-            self._given.close()
+        if self._subscription is not None:
+            self._subscription.close()
 
     def ask(self, session: SessionId, io: IoThread, *, poll: bool = False) -> None:
         """Fetch the session's assigned jobs. A poll is skipped while a fetch is running."""
@@ -120,17 +120,17 @@ class Fetcher:
         except QueueError as error:
             answer = TakeAnswered(session, (), healing, str(error))
         if healing:
-            with self._telling:
+            with self._lock:
                 # direct dispatch sends only single jobs
-                self._healed.update(assigned.job.token for assigned in answer.hands if len(assigned.bodies) == 1)
+                self._healed.update(assigned.job.token for assigned in answer.ranges if len(assigned.bodies) == 1)
                 self._answer(answer)
-        elif answer.hands or answer.error:
+        elif answer.ranges or answer.error:
             self._full = _is_full(answer)
             self._answer(answer)
 
 
 def _is_full(answer: TakeAnswered) -> bool:
-    return not answer.healing and body_bytes(answer.hands) >= TAKE_MAX_BYTES
+    return not answer.healing and body_bytes(answer.ranges) >= TAKE_MAX_BYTES
 
 
 class LimitedJobs(Component):
@@ -210,7 +210,7 @@ class Intake(Component):
         self.heavy = False  # the last fetch reached its byte limit
         self._counted = 0  # this node's jobs, by the store's last count
         self.unsettled = False  # a crashed Worker left no record of its jobs
-        self._lacked: set[str] = set()
+        self._missing_keys: set[str] = set()
 
     def _start(self, job: TakenJob) -> None:
         """Submit a job from the listener thread, so that the worker process has it before this actor wakes."""
@@ -229,7 +229,7 @@ class Intake(Component):
     @handles(Taken)
     def taken(self, message: Taken) -> None:
         """Run jobs that the local leader assigned and fetched, except those that reconciliation found first."""
-        ranges: Sequence[AssignedRange] = message.hands
+        ranges: Sequence[AssignedRange] = message.ranges
         if healed := {token for assigned in ranges if self.healed for token in assigned.tokens.among(self.healed)}:
             self.healed -= healed
             ranges = ranges_of(job for job in TakenJobs(ranges) if job.token not in healed)
@@ -270,14 +270,14 @@ class Intake(Component):
                 self.emit("worker.take_failed", error=message.error)
             return
         pool.take_error = ""
-        pool.meet()
+        pool.adopt_dispatched()
         if not message.healing:
             skipped = self.fetcher.arrived(message)
-            self._run_jobs(message.session, message.hands)
+            self._run_jobs(message.session, message.ranges)
             if skipped:
                 self.take()
             return
-        unknown = self._lacking(message.hands)
+        unknown = self._lacking(message.ranges)
         # The local Dispatcher's delivery of these may still be in flight, and arrive after they have ended.
         self.healed |= {token for assigned in unknown if assigned.job.token.epoch in self.parts.led
                          for token in assigned.tokens.each()}
@@ -324,11 +324,11 @@ class Intake(Component):
     def _without_encrypted(self, ranges: list[AssignedRange]) -> list[AssignedRange]:
         """Release the jobs that this node can't decrypt, since other nodes may have the key. Return the rest."""
         sealed = [job for assigned in ranges if assigned.job.body.startswith(SEALED) for job in assigned.each()]
-        lacked = {needed(job.body) for job in sealed} - self._lacked
-        self._lacked |= lacked
-        if lacked:  # one event per key; `callboard why` explains single jobs
+        missing = {needed(job.body) for job in sealed} - self._missing_keys
+        self._missing_keys |= missing
+        if missing:  # one event per key; `callboard why` explains single jobs
             self.emit("worker.no_key", name=sealed[0].name, job=sealed[0].id, jobs=len(sealed),
-                      sealed=lacked != {UNSEALED})
+                      sealed=missing != {UNSEALED})
         self._pool.outbox.add([not_opened(job.held, job) for job in sealed])
         self._pool.flush()
         return [assigned for assigned in ranges if not assigned.job.body.startswith(SEALED)]

@@ -56,8 +56,8 @@ class Outbox:
         self._sending: list[Outcome | Completed] = []
         self._jobs = 0
         self._may_wait = True
-        self._under_way = False
-        self._over = False
+        self._in_flight = False
+        self._is_session_over = False
         self._recounts: dict[Token, tuple[TakenJob, Callable[[TakenJob], Outcome]]] = {}
         self.retry_s = 0.0
 
@@ -131,12 +131,12 @@ class Outbox:
 
     def resend(self, session: SessionId | None, io: IoThread | None) -> None:
         """Resend the batch that failed."""
-        if self._sending and not self._under_way and session is not None and io is not None:
+        if self._sending and not self._in_flight and session is not None and io is not None:
             self._send(session, io)
 
     def _send(self, session: SessionId, io: IoThread) -> None:
         batch = self._sending
-        self._under_way = True
+        self._in_flight = True
 
         def call() -> None:
             try:
@@ -154,9 +154,9 @@ class Outbox:
     def failed(self) -> float:
         """Record a failed send, and return the jittered seconds until the retry; 0 if the batch is dropped."""
         self.retry_s = next_pause_s(self.retry_s, *RETRY_S, self._draw())
-        self._under_way = False
-        if self._over:
-            self._over = False
+        self._in_flight = False
+        if self._is_session_over:
+            self._is_session_over = False
             self._forget_batch()
             return 0.0
         return self.retry_s
@@ -164,7 +164,7 @@ class Outbox:
     def settled(self) -> list[Outcome | Completed]:
         """Remove and return the batch that the store has confirmed."""
         self.retry_s = 0.0
-        self._under_way = self._over = False
+        self._in_flight = self._is_session_over = False
         return self._forget_batch()
 
     def _forget_batch(self) -> list[Outcome | Completed]:
@@ -180,8 +180,8 @@ class Outbox:
         self._waiting.clear()
         self._recounts.clear()
         self._jobs = jobs_in(self._sending)
-        self._over = self._under_way
-        if not self._under_way:
+        self._is_session_over = self._in_flight
+        if not self._in_flight:
             self._forget_batch()
 
     def rest(self) -> list[Outcome]:

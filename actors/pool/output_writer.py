@@ -51,11 +51,11 @@ class _Waiting:
 class OutputWriter:
     """A writer that never blocks or fails a job. Without output it has no thread and makes no store calls."""
 
-    def __init__(self, store: KvStore, clock: Clock, tell_lost: Callable[[int, str], None]) -> None:
-        """Start empty. `tell_lost` receives the number of dropped lines and the reason."""
+    def __init__(self, store: KvStore, clock: Clock, on_lost: Callable[[int, str], None]) -> None:
+        """Start empty. `on_lost` receives the number of dropped lines and the reason."""
         self._store = store
         self._clock = clock
-        self._tell_lost = tell_lost
+        self._on_lost = on_lost
         self._lock = threading.Lock()
         self._waiting: dict[str, _Waiting] = {}
         self._size_bytes = 0
@@ -96,7 +96,7 @@ class OutputWriter:
             thread.join(CLOSE_S)
         with self._lock:
             self._give_up(self._take(len(self._waiting)), "the node stopped before they were written")
-        self._tell(at_once=True)
+        self._log_lost(at_once=True)
 
     # Called with the lock held
 
@@ -147,7 +147,7 @@ class OutputWriter:
             while taken := self._next():
                 began_s = self._clock.boot_s()
                 self._write(taken)
-                self._tell()
+                self._log_lost()
                 self._closing.wait(max(PAUSE_S, 2 * (self._clock.boot_s() - began_s)))
         except BaseException:
             with self._lock:
@@ -178,10 +178,10 @@ class OutputWriter:
                 if taken[job_id].tries < _TRIES:  # beyond that the job is gone, and its output would be too
                     self._put_back(job_id, taken[job_id])
 
-    def _tell(self, *, at_once: bool = False) -> None:
+    def _log_lost(self, *, at_once: bool = False) -> None:
         with self._lock:
             now_s = self._clock.boot_s()
             if not self._lost or not (at_once or now_s >= self._logged_s + _LOG_S):
                 return
             lost, self._lost, self._logged_s = self._lost, 0, now_s
-        self._tell_lost(lost, self._why)
+        self._on_lost(lost, self._why)

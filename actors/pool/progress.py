@@ -54,8 +54,8 @@ class StartWatch(Component):
     def check(self) -> None:
         """Mark the jobs that have started, and record their start times."""
         pool = self._pool
-        if pool.session is not None and pool.life_io is not None and pool.held:
-            pause_s = self.marks.poll(pool.session, pool.life_io, pool.held, self.now())
+        if pool.session is not None and pool.report_io is not None and pool.held:
+            pause_s = self.marks.poll(pool.session, pool.report_io, pool.held, self.now())
             if pause_s is not None:
                 self._schedule_check(pause_s)
         pool.minutes.stopwatch.sample(self.marks.started_s, self.now())
@@ -95,7 +95,7 @@ class JobReports(Component):
     @handles(ProgressDue)
     def progress_due(self, _message: ProgressDue) -> None:
         """Store each job's latest progress, at most twice a second."""
-        session, io = self._pool.session, self._pool.life_io
+        session, io = self._pool.session, self._pool.report_io
         if session is None or io is None:
             self.ends.progress()  # discard an ended session's progress, or it would suppress later wake-ups
             return
@@ -128,10 +128,10 @@ class JobReports(Component):
     def _log_event(self, event: str, pid: int, token: Token | None, fields: dict[str, Any]) -> None:
         """Log a worker process's event, and buffer any output. Called on the executor's thread."""
         job = None if token is None else self._pool.begun.get(token) or self._pool.held.get(token)
-        about = {} if job is None else {
+        job_fields = {} if job is None else {
             "name": job.name, "job": job.id, "queue": job.queue, "token": list(job.token)}
         job_id, attempt = fields.pop("of_job", None), fields.pop("of_attempt", None)
-        self.emit(event, pid=pid, **about, **fields)
+        self.emit(event, pid=pid, **job_fields, **fields)
         if not isinstance(job_id, str) or not self.parts.config.keeps_output:
             return
         usage = usage_in([token, pid, fields.get("cpu_ms"), fields.get("peak_bytes")])

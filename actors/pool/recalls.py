@@ -55,7 +55,7 @@ class Recalls(Component):
         if message.error and message.error != self._recall_error:
             self.emit("worker.recall_failed", error=message.error)
         self._recall_error = message.error
-        pool.meet()
+        pool.adopt_dispatched()
         self._purged = {token for token in (*self._purged, *message.purged) if token in pool.held}
         if tokens := frozenset(token for token in message.tokens if token in pool.held):
             self.end_unstarted(pool.starts.withdraw(sorted(tokens)), EndKind.NOT_STARTED)

@@ -99,8 +99,8 @@ class StartMarks:
             self._busy, self._again = True, False
             careful = tuple(self._asking.values())
             # These may start once their marks are sent: if a power cut loses the marks, one start goes uncounted.
-            hasty = [one.token for one in careful if one.token in held and not held[one.token].at_most_once]
-            io.run(lambda: self._call(session, careful, due, hasty))
+            early = [one.token for one in careful if one.token in held and not held[one.token].at_most_once]
+            io.run(lambda: self._call(session, careful, due, early))
         if young:
             self.pause_s = POLL_S
         elif len(self._marked) + len(due) < len(held):
@@ -109,16 +109,16 @@ class StartMarks:
             return None
         return self.pause_s
 
-    def _call(self, session: SessionId, careful: Sequence[Held], due: Sequence[Held], hasty: Sequence[Token]) -> None:
+    def _call(self, session: SessionId, careful: Sequence[Held], due: Sequence[Held], early: Sequence[Token]) -> None:
         """Write the marks and start the careful jobs, on the I/O thread."""
         begun = {held.token for held in due}
 
         def sent() -> None:
-            begun.update(hasty)
-            self._executor.admit(hasty)
+            begun.update(early)
+            self._executor.admit(early)
 
         try:
-            others = self._store.mark_started(session, (*careful, *due), sent if hasty else None)
+            others = self._store.mark_started(session, (*careful, *due), sent if early else None)
         except QueueError as error:
             self._answer(Marked(error=str(error)))
             return

@@ -19,7 +19,7 @@ from callboard.core.execution.runs import EndKind
 from callboard.core.kv.values import ABSENT
 from callboard.core.limits.handover import Handover, PoolKeys, PoolTurns
 from callboard.core.limits.prefetch import key_to_hand_over
-from callboard.core.limits.start_permits import hand_over, return_permit, take_permits, tell_started
+from callboard.core.limits.start_permits import hand_over, report_started, return_permit, take_permits
 from callboard.core.limits.stored_admission import PREFETCH_TOPIC
 from callboard.core.limits.wait_lists import spec_of
 from callboard.core.messages import StartsAnswered
@@ -49,7 +49,7 @@ class StartPermits:
         self._executor = executor
         self._answer = answer
         self._waiting: dict[Token, AssignedRange] = {}  # jobs that await a permit
-        self._untold: dict[Token, int] = {}  # entry versions of rate-limited jobs with unreported starts
+        self._unreported: dict[Token, int] = {}  # entry versions of rate-limited jobs with unreported starts
         self._begun_s: dict[Token, float] = {}
         self._busy = False
         self._pause_s = POLL_S
@@ -86,7 +86,7 @@ class StartPermits:
     def slots_freed(self) -> bool:
         """Reset the backoff after slots were freed, and return whether a rate-limited job may start now."""
         self._pause_s = POLL_S
-        return bool(self._untold)
+        return bool(self._unreported)
 
     def poll(self, io: IoThread, held: Mapping[Token, TakenJob], now_s: float) -> float | None:
         """Request permits and report starts. Return the seconds to the next check; None if idle or awaiting a reply."""
@@ -94,9 +94,9 @@ class StartPermits:
             return None
         if now_s < self._again_s:
             return self._again_s - now_s
-        self._untold = {token: version for token, version in self._untold.items() if token in held}
-        begun = [run.token for run in self._executor.running() if run.begun] if self._untold else []
-        self._begun_s = {token: self._begun_s.get(token, now_s) for token in begun if token in self._untold}
+        self._unreported = {token: version for token, version in self._unreported.items() if token in held}
+        begun = [run.token for run in self._executor.running() if run.begun] if self._unreported else []
+        self._begun_s = {token: self._begun_s.get(token, now_s) for token in begun if token in self._unreported}
         # Wait briefly: a worker process may be preempted between signalling the start and running the job.
         started = [held[token].held for token, seen_s in self._begun_s.items() if now_s - seen_s >= AGE_S][:_PART]
         self._keys.keep(held)
@@ -109,9 +109,9 @@ class StartPermits:
         pause_s = POLL_S if self._begun_s else self._pause_s
         self._pause_s = next_pause_s(pause_s, POLL_S, PAUSE_MAX_S)
         if not self._keys:
-            return pause_s if self._untold else PAUSE_MAX_S if self._turns else None
+            return pause_s if self._unreported else PAUSE_MAX_S if self._turns else None
         reread_s = max(0.0, self._reread_s - now_s)
-        return min(pause_s, reread_s) if self._untold else reread_s
+        return min(pause_s, reread_s) if self._unreported else reread_s
 
     def _to_ask(self, now_s: float) -> list[TakenJob]:
         """Return the new jobs, plus prefetched jobs after a notification, or periodically in case one was lost."""
@@ -131,26 +131,26 @@ class StartPermits:
         """Call the store, on the I/O thread. A permit is lost with a lost reply, and its job is readmitted."""
         try:
             if started:
-                tell_started(self._store, started)
-            leave = take_permits(self._store, asked, overdue)
+                report_started(self._store, started)
+            permits = take_permits(self._store, asked, overdue)
         except QueueError as error:
             self._answer(StartsAnswered(error=str(error)))
             return
         self._answer(StartsAnswered(
-            tuple(leave.free), tuple(leave.counted), tuple(leave.refused), tuple(run.token for run in started),
-            holders=tuple(leave.holders), successors=tuple(leave.prefetched), serial=tuple(leave.serial)))
+            tuple(permits.free), tuple(permits.counted), tuple(permits.refused), tuple(run.token for run in started),
+            holders=tuple(permits.holders), prefetched=tuple(permits.prefetched), serial=tuple(permits.serial)))
 
     def answered(self, message: StartsAnswered, now_s: float) -> tuple[list[AssignedRange], list[TakenJob]]:
         """Process the store's reply. Return the jobs that may start, in arrival order, and the refused ones."""
         self._busy, self._pause_s = False, POLL_S
         self._again_s = now_s + PAUSE_MAX_S if message.error else -math.inf
-        for token in message.told:
-            self._untold.pop(token, None)
+        for token in message.reported:
+            self._unreported.pop(token, None)
         counted = {token: version for token, version in message.counted if token in self._waiting}
-        self._untold |= counted
+        self._unreported |= counted
         self._record_keys(message, now_s)
-        may = {*message.free, *counted}
-        return (self.withdraw([token for token in self._waiting if token in may]),
+        allowed = {*message.free, *counted}
+        return (self.withdraw([token for token in self._waiting if token in allowed]),
                 [assigned.job for assigned in self.withdraw(message.refused)])
 
     def _record_keys(self, message: StartsAnswered, now_s: float) -> None:
@@ -158,7 +158,7 @@ class StartPermits:
         for token, key in message.holders:
             if token in self._waiting:
                 self._keys.holds(token, key)
-        for token, key in message.successors:
+        for token, key in message.prefetched:
             if token in self._waiting:
                 self._keys.follows(token, key, now_s)
         for token, key, follows in message.serial:
@@ -184,7 +184,7 @@ class StartPermits:
         return [assigned._replace(job=assigned.job._replace(state=states[assigned.job.token]))
                 for assigned in self.withdraw(states)]
 
-    def tell_handovers(self) -> None:
+    def store_handovers(self) -> None:
         """Store the handovers, on the I/O thread, before any outcome. If the store raises, the next call retries."""
         handovers = [self._handovers[at] for at in range(len(self._handovers))]
         hand_over(self._store, handovers)
@@ -193,11 +193,11 @@ class StartPermits:
 
     def ended(self, end: RunEnd, job: TakenJob, io: IoThread) -> None:
         """Return the permit of a run that never started. The same thread sends its outcome afterwards."""
-        version = self._untold.pop(end.token, ABSENT)
+        version = self._unreported.pop(end.token, ABSENT)
         if version != ABSENT and end.kind in {EndKind.NOT_STARTED, EndKind.UNKNOWN_JOB}:
-            io.run(lambda: self._give_back(job.id, version))
+            io.run(lambda: self._return_permit(job.id, version))
 
-    def _give_back(self, job_id: str, version: int) -> None:
+    def _return_permit(self, job_id: str, version: int) -> None:
         with suppress(QueueError):  # the job is then readmitted, and sending its outcome logs the outage
             return_permit(self._store, job_id, version)
 
@@ -212,7 +212,7 @@ class StartPermits:
     def drop(self) -> None:
         """Discard the state of an ended session. A call in flight still gets its reply."""
         self._waiting.clear()
-        self._untold.clear()
+        self._unreported.clear()
         self._keys = PoolKeys()
         self._turns = PoolTurns()
 

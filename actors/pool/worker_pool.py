@@ -36,14 +36,14 @@ class WorkerPool:
         self.held = HeldJobs()
         self.begun: dict[Token, TakenJob] = {}  # started by the listener thread; the actor moves them to `held`
         self.io: IoThread | None = None
-        self.life_io: IoThread | None = None  # for start marks and progress, which must delay no fetch or outcome
+        self.report_io: IoThread | None = None  # for start marks and progress, which must delay no fetch or outcome
         self.starts = StartPermits(parts.store, self.executor, actor.tell_self, actor.callback_for(name, StartsDue()))
-        self.outbox = Outbox(parts.store, actor.tell_self, parts.draw, self.starts.tell_handovers, self.held.get)
+        self.outbox = Outbox(parts.store, actor.tell_self, parts.draw, self.starts.store_handovers, self.held.get)
         self.minutes = PoolMinutes(parts, name, pool.name, self.held)
         self.take_error = ""
         self.stopping = False
 
-    def meet(self) -> bool:
+    def adopt_dispatched(self) -> bool:
         """Move directly dispatched jobs to `held` before their ends are processed. Return whether there were any."""
         begun = list(self.begun)
         for token in begun:
@@ -108,14 +108,14 @@ class PoolCapacity(Component):
     def minute_due(self, _message: MinuteDue) -> None:
         """Store the statistics of the past minute."""
         self.later(to_next_minute_s(self.parts.clock), MinuteDue())
-        self._pool.minutes.end(self.slots, self._pool.life_io)
+        self._pool.minutes.end(self.slots, self._pool.report_io)
 
     @handles(DesiredChanged)
     def desired_changed(self, message: DesiredChanged) -> None:
         """Apply the latest scale command for any of this pool's queues."""
-        order = order_for(message.desired, self._pool.queues, self.parts.config.node)
-        ordered = self._pool.config.slots if order is None else order.slots
-        slots = min(max(ordered, 0), SLOTS_MAX)  # stored values may be out of range
+        override = order_for(message.desired, self._pool.queues, self.parts.config.node)
+        wanted = self._pool.config.slots if override is None else override.slots
+        slots = min(max(wanted, 0), SLOTS_MAX)  # stored values may be out of range
         if slots != self.slots and not self._pool.stopping:
             self._resize(slots)
 

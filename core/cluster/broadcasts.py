@@ -1,7 +1,7 @@
 """Cluster broadcasts as key-value entries in one list, positioned by their sequence numbers.
 
 The number is drawn by compare-and-set in the transaction that writes the broadcast, so numbers commit in order: a
-reader that has seen 6 never gets a late 5. The counter's entry also records the size and age of segments ("stretches")
+reader that has seen 6 never gets a late 5. The counter's entry also records the size and age of segments
 of the list, so that it can be trimmed without being read.
 """
 
@@ -23,7 +23,7 @@ NUMBERS: Final = ByIds(KIND, (SENT,))
 MESSAGES_MAX: Final = 10_000
 MESSAGES_MAX_BYTES: Final = 64 << 20
 MESSAGES_AGE_MS: Final = 600_000
-_STRETCHES: Final = 32
+_SEGMENTS: Final = 32
 """A segment covers at most 1/32 of the size limit and of the age limit, which is the precision of those limits."""
 _SLACK_MS: Final = 1_000
 
@@ -63,26 +63,26 @@ def after(number: int, limit: int) -> InList:
 def sending(message: bytes, entries: Sequence[KvEntry], now_ms: int) -> Change:
     """Return the change that sends a broadcast and drops the oldest ones beyond a limit. Raises Damaged."""
     number = newest(entries) + 1
-    stretches = _with(_stretches(entries[0]), Segment(number, len(message), now_ms))
+    segments = _with(_segments(entries[0]), Segment(number, len(message), now_ms))
     dropped = number - MESSAGES_MAX
-    while len(stretches) > 1 and _is_over(stretches, dropped, now_ms):
-        dropped = max(dropped, stretches.pop(0).last)
+    while len(segments) > 1 and _is_over(segments, dropped, now_ms):
+        dropped = max(dropped, segments.pop(0).last)
     writes: list[Put | Sweep] = [Put(MESSAGE, str(number), message, position=number),
-                                 Put(KIND, SENT, encode([number, stretches]))]
+                                 Put(KIND, SENT, encode([number, segments]))]
     if dropped > 0:
         writes.append(Sweep(MESSAGE, last=dropped))
     return Change(writes, (Expect(KIND, SENT, entries[0].version),), notify=(TOPIC,))
 
 
-def _stretches(entry: KvEntry) -> list[Segment]:
+def _segments(entry: KvEntry) -> list[Segment]:
     match decode_or_none(entry.data):
         case [_, [*listed], *_]:
-            return [_stretch(one) for one in listed]
+            return [_segment(one) for one in listed]
         case _:
             raise Damaged("the broadcasts' numbers are damaged")
 
 
-def _stretch(value: object) -> Segment:
+def _segment(value: object) -> Segment:
     match value:
         case [int(last), int(size_bytes), int(sent_ms), *_] if 0 <= last < NUMBER_MAX and 0 <= size_bytes < NUMBER_MAX:
             return Segment(last, size_bytes, sent_ms)
@@ -90,18 +90,18 @@ def _stretch(value: object) -> Segment:
             raise Damaged("the broadcasts' numbers are damaged")
 
 
-def _with(stretches: list[Segment], new: Segment) -> list[Segment]:
+def _with(segments: list[Segment], new: Segment) -> list[Segment]:
     """Add a broadcast to the last segment if that stays small and within one time span, or else start a new one."""
-    if stretches:
-        last, span_ms = stretches[-1], MESSAGES_AGE_MS // _STRETCHES
+    if segments:
+        last, span_ms = segments[-1], MESSAGES_AGE_MS // _SEGMENTS
         size_bytes = last.size_bytes + new.size_bytes
-        if size_bytes <= MESSAGES_MAX_BYTES // _STRETCHES and last.sent_ms // span_ms == new.sent_ms // span_ms:
-            return [*stretches[:-1], new._replace(size_bytes=size_bytes)]
-    return [*stretches, new]
+        if size_bytes <= MESSAGES_MAX_BYTES // _SEGMENTS and last.sent_ms // span_ms == new.sent_ms // span_ms:
+            return [*segments[:-1], new._replace(size_bytes=size_bytes)]
+    return [*segments, new]
 
 
-def _is_over(stretches: Sequence[Segment], dropped: int, now_ms: int) -> bool:
+def _is_over(segments: Sequence[Segment], dropped: int, now_ms: int) -> bool:
     """Return True if the first segment must go. One dated in the future predates a clock reset, and goes too."""
-    first = stretches[0]
+    first = segments[0]
     young = now_ms - MESSAGES_AGE_MS < first.sent_ms <= now_ms + _SLACK_MS
-    return first.last <= dropped or not young or sum(one.size_bytes for one in stretches) > MESSAGES_MAX_BYTES
+    return first.last <= dropped or not young or sum(one.size_bytes for one in segments) > MESSAGES_MAX_BYTES

@@ -91,10 +91,10 @@ def check_command(message: Message) -> None:
         case DrainNode(node):
             name_of(node, "node")
         case _:
-            _check_lists(message)
+            _check_other(message)
 
 
-def _check_lists(message: Message) -> None:
+def _check_other(message: Message) -> None:
     match message:
         case SetLimits() | SetRetention():
             _check_limits(message)
@@ -191,9 +191,9 @@ def event_fields(message: Message) -> dict[str, Any] | None:
     """Return the event fields for a command, or None for status queries and pushes, which are not logged."""
     if isinstance(message, _SILENT):
         return None
-    about = {_FIELD_NAMES.get(name, name): value[:LOGGED_MAX] if name == "job_ids" and value else value
+    fields = {_FIELD_NAMES.get(name, name): value[:LOGGED_MAX] if name == "job_ids" and value else value
              for name, value in structs.asdict(message).items() if name not in {"tokens", "by"}}
-    return {"command": type(message).__name__, **about}
+    return {"command": type(message).__name__, **fields}
 
 
 def order_event(command: Message, by: str, count: int) -> dict[str, Any]:

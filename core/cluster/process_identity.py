@@ -32,14 +32,14 @@ class ProcessIdentity(NamedTuple):
     started: int
 
 
-def boot_id_of(unique: str, life: ProcessIdentity | None) -> str:
+def boot_id_of(unique: str, identity: ProcessIdentity | None) -> str:
     """Build a node's boot id. Other code compares it as an opaque string.
 
     Args:
         unique: Random digits, without a dot.
-        life: The node's process identity, or None if the system provides none.
+        identity: The node's process identity, or None if the system provides none.
     """
-    return unique if life is None else f"{unique}.{life.space}.{life.pid}.{life.started}"
+    return unique if identity is None else f"{unique}.{identity.space}.{identity.pid}.{identity.started}"
 
 
 @lru_cache(maxsize=4096)
@@ -51,8 +51,8 @@ def life_of(boot_id: str) -> ProcessIdentity | None:
 
 def is_seen(boot_id: str, space: str) -> bool:
     """Return True if a node's process, and so its exit, is visible from `space`. See `has_ended`."""
-    life = life_of(boot_id)
-    return life is not None and space != "" and life.space == space
+    identity = life_of(boot_id)
+    return identity is not None and space != "" and identity.space == space
 
 
 def has_ended(boot_id: str, space: str, started_of: Callable[[int], int | None]) -> bool:
@@ -63,8 +63,8 @@ def has_ended(boot_id: str, space: str, started_of: Callable[[int], int | None])
         space: The caller's `ProcessIdentity.space`; empty if unknown.
         started_of: Returns a pid's start time as the caller sees it, GONE, or None if unknown.
     """
-    life = life_of(boot_id)
-    if life is None or not is_seen(boot_id, space):
+    identity = life_of(boot_id)
+    if identity is None or not is_seen(boot_id, space):
         return False
-    started = started_of(life.pid)
-    return started is not None and started != life.started
+    started = started_of(identity.pid)
+    return started is not None and started != identity.started

@@ -30,15 +30,15 @@ class Refusals:
         if reason not in self._logged_s and len(self._logged_s) >= REASONS_MAX:
             reason = "others"
         if now_s >= self._logged_s.get(reason, now_s - EVERY_S) + EVERY_S:
-            self._tell(reason, self._waiting.pop(reason, 0) + 1, now_s)
+            self._log(reason, self._waiting.pop(reason, 0) + 1, now_s)
         else:
             self._waiting[reason] = self._waiting.get(reason, 0) + 1
 
     def flush(self, now_s: float) -> None:
         """Log the pending counts that are due."""
         for reason in [r for r in self._waiting if now_s >= self._logged_s[r] + EVERY_S]:
-            self._tell(reason, self._waiting.pop(reason), now_s)
+            self._log(reason, self._waiting.pop(reason), now_s)
 
-    def _tell(self, reason: str, times: int, now_s: float) -> None:
+    def _log(self, reason: str, times: int, now_s: float) -> None:
         self._logged_s[reason] = now_s
         self._emit(reason, times)

@@ -92,7 +92,7 @@ class JobDefinition(NamedTuple):
         try:
             arguments, by_place = callee.bind(args, kwargs)
         except TypeError as error:
-            raise InvalidArgument(f"job {self.name!r}: {error}; it takes {self.signature}{self._meant(kwargs)}",
+            raise InvalidArgument(f"job {self.name!r}: {error}; it takes {self.signature}{self._options_hint(kwargs)}",
                                   job=self.name) from error
         return BoundJob(self, arguments, by_place)
 
@@ -167,7 +167,7 @@ class JobDefinition(NamedTuple):
                                       cause=error) from error
         return body._replace(arguments=arguments, types={}, first=first)
 
-    def _meant(self, kwargs: Mapping[str, Any]) -> str:
+    def _options_hint(self, kwargs: Mapping[str, Any]) -> str:
         """Return a hint for a call that has push options among its arguments."""
         options = [name for name in kwargs if name in PUSH_OPTIONS and name not in self.signature.parameters]
         if not options:

@@ -100,7 +100,7 @@ def _of_job(name: str) -> str:
 
 
 def _letters(text: str, count: int) -> str:
-    from hashlib import sha256  # noqa: PLC0415 - OpenSSL takes 3 MiB, and children rarely need a mark
+    from hashlib import sha256  # noqa: PLC0415 - OpenSSL takes 3 MiB, and worker processes rarely need a mark
 
     number = int.from_bytes(sha256(text.encode()).digest()[:_NEED_LETTERS], "big")
     return "".join(_LETTERS[number >> 5 * position & 31] for position in range(count))

@@ -146,11 +146,11 @@ def holds(change: Change, facts: Facts) -> bool:
         return False
     if change.unless_feed_of and not set(change.acks).issuperset(facts.feed_of.get(change.unless_feed_of, ())):
         return False
-    return (all(_is_so(one, facts) for one in change.expects) and all(n in facts.feed for n in change.acks)
+    return (all(_is_met(one, facts) for one in change.expects) and all(n in facts.feed for n in change.acks)
             and all(happens(move, facts.jobs.get(move.job_id)) for move in change.moves if move.needed))
 
 
-def _is_so(expect: Expect, facts: Facts) -> bool:
+def _is_met(expect: Expect, facts: Facts) -> bool:
     version, position = facts.entries.get((expect.kind, expect.id), (ABSENT, 0))
     return version == expect.version and (not expect.unexpired or position > facts.now_ms)
 

@@ -62,7 +62,7 @@ def eager_plan(survey: Survey, own: SessionId | None, most: int = ASSIGNMENTS_MA
                 if (queue not in best or level < best[queue][0]) and queue not in but:
                     count = report.slots if single_node else 1
                     best[queue] = level, Assignment(view.session, report.name, queue, count)
-    return Plan(tuple(order for _, order in best.values())) if len(best) <= most else Plan()
+    return Plan(tuple(assignment for _, assignment in best.values())) if len(best) <= most else Plan()
 
 
 def direct_dispatches(survey: Survey, own: SessionId | None, but: Collection[str] = ()) -> tuple[DirectDispatch, ...]:

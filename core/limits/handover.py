@@ -128,15 +128,15 @@ class PoolTurns:
     def stranded(self, held: Container[Token], now_s: float) -> list[Token]:
         """Remove and return the followers that have waited too long, or whose predecessor is not in the pool."""
         self._runs = {token: run for token, run in self._runs.items() if token in held or token in self._followers}
-        patient = {before: token for token, (before, since_s) in self._followers.items()
+        in_time = {before: token for token, (before, since_s) in self._followers.items()
                    if now_s - since_s < PATIENCE_S}
-        hopeful: set[Token] = set()
+        reachable: set[Token] = set()
         for token in self._runs.keys() - self._followers.keys():
             last = token
-            while (follower := patient.pop(self._runs[last], None)) is not None:
-                hopeful.add(follower)
+            while (follower := in_time.pop(self._runs[last], None)) is not None:
+                reachable.add(follower)
                 last = follower
-        tokens = sorted(self._followers.keys() - hopeful)
+        tokens = sorted(self._followers.keys() - reachable)
         for token in tokens:
             self.waits_no_more(token)
         return tokens

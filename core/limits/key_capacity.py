@@ -53,8 +53,8 @@ class Reservations:
 
     def kept(self, key: str, position: int) -> int:
         """Return how much of a key's capacity is withheld from a job at this position."""
-        claim = self._by_key.get(key)
-        return claim.cost if claim is not None and claim.position < position else 0
+        reservation = self._by_key.get(key)
+        return reservation.cost if reservation is not None and reservation.position < position else 0
 
     def make(self, job_id: str, costs: Mapping[str, int], position: int, wait_list: str) -> None:
         """Reserve keys for a job in the wait list `wait_list`, except those reserved for an older job."""
@@ -162,9 +162,9 @@ def limit_of(keys: Mapping[str, KeyRow], key: str) -> KeyLimit:
         return row.limit
     if not keys:
         return _ONE
-    families = [one for one in keys.values() if one.limit is not None and one.key.endswith("*")
+    prefixes = [one for one in keys.values() if one.limit is not None and one.key.endswith("*")
                 and key.startswith(one.key[:-1])]
-    best = max(families, key=lambda one: len(one.key), default=None)
+    best = max(prefixes, key=lambda one: len(one.key), default=None)
     return _ONE if best is None or best.limit is None else best.limit
 
 

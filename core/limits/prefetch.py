@@ -205,23 +205,23 @@ class PrefetchRouting:
         for one in sorted(admitted, key=attrgetter("position")):
             by_queue.setdefault(one.queue, []).append(one)
         by_queue = {queue: jobs for queue, jobs in by_queue.items() if len(jobs) <= survey.ready.get(queue, 0)}
-        wished = dict(_preferred_pools(survey, [one for jobs in by_queue.values() for one in jobs], lacking))
+        preferred = dict(_preferred_pools(survey, [one for jobs in by_queue.values() for one in jobs], lacking))
         plan = decide(survey._replace(ready={
-            queue: ready - sum(one.id in wished for one in by_queue.get(queue, ()))
+            queue: ready - sum(one.id in preferred for one in by_queue.get(queue, ()))
             for queue, ready in survey.ready.items()}))
         assignments = [one for one in plan.assignments if one.queue not in by_queue]
         for queue, jobs in by_queue.items():
             usual = [(one.session, one.pool) for one in plan.assignments if one.queue == queue for _ in range(one.jobs)]
-            pools = self._deal(usual, survey.ready[queue] - len(jobs), jobs, wished)
+            pools = self._deal(usual, survey.ready[queue] - len(jobs), jobs, preferred)
             assignments += [Assignment(*pool, queue, len(list(run))) for pool, run in groupby(pools)]
         return plan._replace(assignments=tuple(assignments))
 
     def _deal(self, usual: Sequence[Pool], older: int, jobs: Sequence[Admitted],
-              wished: Mapping[str, Pool]) -> list[Pool]:
+              preferred: Mapping[str, Pool]) -> list[Pool]:
         """Return a pool for each ready job of a queue, while capacity lasts; `older` jobs precede these."""
         pools, rest = list(usual[:older]), iter(usual[older:])
         for one in jobs if len(pools) == older else ():
-            if (pool := wished.get(one.id) or next(rest, None)) is None:
+            if (pool := preferred.get(one.id) or next(rest, None)) is None:
                 break
             pools.append(pool)
             self._pools[one.id] = pool

@@ -39,7 +39,7 @@ def take_permits(store: KvStore, jobs: Sequence[TakenJob], overdue: Container[To
     prefetched without their key.
     """
     entries = holds_of(store, [job.id for job in jobs])
-    leave = StartPermit([], [], [], [], [], [])
+    permits = StartPermit([], [], [], [], [], [])
     asked: list[tuple[Token, Start, Change]] = []
     for job in jobs:
         entry = entries.get(job.id)
@@ -47,27 +47,27 @@ def take_permits(store: KvStore, jobs: Sequence[TakenJob], overdue: Container[To
         key = None if entry is None else key_to_hand_over(entry.data)
         spec = spec_of(b"" if entry is None else entry.data)
         if start is Start.FOLLOW and spec.follows and job.token not in overdue:
-            leave.serial.append((job.token, spec.serial, spec.follows))
+            permits.serial.append((job.token, spec.serial, spec.follows))
         elif start is Start.FOLLOW and key is not None and job.token not in overdue:
-            leave.prefetched.append((job.token, key))
+            permits.prefetched.append((job.token, key))
         elif entry is not None and start is not Start.NOW:
             flags = put_flags(job.id, entry.position | (USED if start is Start.TAKE else ASKS))
             change = Change([flags], [Expect(HOLDS, job.id, entry.version)], run=(job.id, job.token))
             asked.append((job.token, start, change))
         elif entry is not None and entry.position & PENDING:
-            leave.counted.append((job.token, ABSENT))
+            permits.counted.append((job.token, ABSENT))
         else:
-            leave.free.append(job.token)
-            leave.holders.extend([] if key is None else [(job.token, key)])
-            leave.serial.extend([(job.token, spec.serial, "")] if spec.serial else [])
+            permits.free.append(job.token)
+            permits.holders.extend([] if key is None else [(job.token, key)])
+            permits.serial.extend([(job.token, spec.serial, "")] if spec.serial else [])
     if asked:
         written = store.apply_changes([change for _, _, change in asked])
         for (token, start, _), done in zip(asked, written.done, strict=True):
             if done and start is Start.TAKE:
-                leave.counted.append((token, written.version))
+                permits.counted.append((token, written.version))
             else:
-                leave.refused.append(token)
-    return leave
+                permits.refused.append(token)
+    return permits
 
 
 def hand_over(store: KvStore, handovers: Iterable[Handover]) -> None:
@@ -100,7 +100,7 @@ def return_permit(store: KvStore, job_id: str, version: int) -> None:
     store.apply_changes([Change([put_flags(job_id, PENDING)], [Expect(HOLDS, job_id, version)])])
 
 
-def tell_started(store: KvStore, runs: Sequence[Held]) -> None:
+def report_started(store: KvStore, runs: Sequence[Held]) -> None:
     """Report starts through the change feed. Ended executions are skipped, as their jobs may have new permits."""
     store.apply_changes([Change(feed_items=[(LIMITED + run.id, STARTED, None)], run=(run.id, run.token))
                          for run in runs])

@@ -26,11 +26,11 @@ class Stops:
         """Index the stops in these key rows."""
         self.all = [row.stop for row in keys if row.stop is not None]
         self._own = {stop.key: [stop] for stop in self.all if not stop.key.endswith("*")}
-        self._families = [stop for stop in self.all if stop.key.endswith("*")]
+        self._prefixes = [stop for stop in self.all if stop.key.endswith("*")]
 
     def last(self, key: str) -> KeyStop | None:
         """Return the stop of the key or its prefixes that ends last, even if it has expired."""
-        stops = [*self._own.get(key, ()), *(stop for stop in self._families if stop.covers(key))]
+        stops = [*self._own.get(key, ()), *(stop for stop in self._prefixes if stop.covers(key))]
         return max(stops, key=ends_ms, default=None)
 
     def of(self, key: str, now_ms: int) -> KeyStop | None:

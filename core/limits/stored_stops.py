@@ -52,34 +52,34 @@ STOPS_MAX: Final = 1_000
 def stopped(store: KvStore) -> dict[str, KeyStop]:
     """Return the active stops by key."""
     found = store.read_entries([InList(STOP, limit=STOPS_MAX)])
-    return _holding(found.entries[0], found.now_ms)
+    return _active(found.entries[0], found.now_ms)
 
 
 def stop_in_force(store: KvStore, key: str) -> StopKey:
     """Return the command that would restore a key's current state."""
     found = store.read_entries([ByIds(STOP, [key])])
-    stop = _holding(found.entries[0], found.now_ms).get(key)
+    stop = _active(found.entries[0], found.now_ms).get(key)
     if stop is None:
         return StopKey(key, stopped=False)
     return StopKey(key, until_ms=stop.until_ms, reason=stop.reason, by=stop.by)
 
 
-def order_stop(store: KvStore, order: StopKey) -> Done:
+def order_stop(store: KvStore, command: StopKey) -> Done:
     """Apply a validated command. Its count is 0 if there was no stop to end, or a longer one remains.
 
     Raises:
         InvalidArgument: The stop's end is in the past or too far ahead, or too many keys are stopped.
     """
-    if not order.stopped:
-        return _rewrite(store, partial(_start, order.key), order.key)
-    done = _rewrite(store, partial(_stop, order), order.key)
-    _take_leaves(store, KeyStop(order.key))
+    if not command.stopped:
+        return _rewrite(store, partial(_start, command.key), command.key)
+    done = _rewrite(store, partial(_stop, command), command.key)
+    _revoke_permits(store, KeyStop(command.key))
     return done
 
 
 def tidy_stops(store: KvStore) -> None:
     """Delete expired stops, and mask again any limits that an older version has overwritten."""
-    _rewrite(store, lambda found: (_change(found, _holding(found.entries[1], found.now_ms)), Done()))
+    _rewrite(store, lambda found: (_change(found, _active(found.entries[1], found.now_ms)), Done()))
 
 
 def _rewrite(store: KvStore, decide: Callable[[Found], tuple[Change | None, Done]], *keys: str) -> Done:
@@ -94,20 +94,20 @@ def _rewrite(store: KvStore, decide: Callable[[Found], tuple[Change | None, Done
     return decide_and_write(store, [ask_guard(STOPS), InList(STOP)], with_limits, "the stops of keys", durable=True)
 
 
-def _holding(entries: Sequence[KvEntry], now_ms: int) -> dict[str, KeyStop]:
+def _active(entries: Sequence[KvEntry], now_ms: int) -> dict[str, KeyStop]:
     return {stop.key: stop for stop in map(stop_in, entries) if stop.holds(now_ms)}
 
 
-def _stop(order: StopKey, found: Found) -> tuple[Change | None, Done]:
+def _stop(command: StopKey, found: Found) -> tuple[Change | None, Done]:
     """Build a stop. It also updates the leader's guard, which voids admissions that are decided but not written."""
-    now_ms, until_ms = found.now_ms, order.until_ms
+    now_ms, until_ms = found.now_ms, command.until_ms
     if until_ms is not None and until_ms <= now_ms:
         raise InvalidArgument(f"the stop would have ended {span(now_ms - until_ms)} ago: name a time that is to come")
     if until_ms is not None and until_ms > now_ms + DELAY_MAX_S * 1000:
         raise InvalidArgument("a stop ends within ten years: without a time it holds until further notice")
-    stop = KeyStop(order.key, until_ms, order.reason, order.by, now_ms)
-    stops = _holding(found.entries[1], now_ms)
-    if (had := stops.get(stop.key)) is not None and ends_ms(had) > ends_ms(stop) and not order.replace:
+    stop = KeyStop(command.key, until_ms, command.reason, command.by, now_ms)
+    stops = _active(found.entries[1], now_ms)
+    if (had := stops.get(stop.key)) is not None and ends_ms(had) > ends_ms(stop) and not command.replace:
         return None, Done(0,
                           f"key {printable(had.key)} stays {describe_stop(had, now_ms)}. A shorter stop does not end "
                              "that one unless it says replace=True (--replace)")
@@ -119,11 +119,11 @@ def _stop(order: StopKey, found: Found) -> tuple[Change | None, Done]:
 
 
 def _start(key: str, found: Found) -> tuple[Change | None, Done]:
-    stops = _holding(found.entries[1], found.now_ms)
+    stops = _active(found.entries[1], found.now_ms)
     stops.pop(key, None)
-    families = ", ".join(stop.key for stop in stops.values() if stop.covers(key))
+    prefixes = ", ".join(stop.key for stop in stops.values() if stop.covers(key))
     had = any(entry.id == key for entry in found.entries[1])
-    return _change(found, stops), Done(int(had), families and f"it stays stopped with its key prefix {families}")
+    return _change(found, stops), Done(int(had), prefixes and f"it stays stopped with its key prefix {prefixes}")
 
 
 def _change(found: Found, stops: Mapping[str, KeyStop], *puts: Put) -> Change | None:
@@ -131,10 +131,10 @@ def _change(found: Found, stops: Mapping[str, KeyStop], *puts: Put) -> Change | 
     guard, kept, limits = found.entries
     writes: list[Put | Drop] = [*puts, *(Drop(STOP, entry.id) for entry in kept if entry.id not in stops)]
     expects = [hold_guard(STOPS, guard)]
-    entries, holding = {entry.id: entry for entry in limits}, list(stops.values())
+    entries, active = {entry.id: entry for entry in limits}, list(stops.values())
     for key in sorted({*entries, *stops}):
         limit, was_shut = limit_in(entries[key].data) if key in entries else (None, False)
-        if (shut := is_shut(key, limit, holding)) != was_shut:
+        if (shut := is_shut(key, limit, active)) != was_shut:
             writes.append(write_limit(key, limit, shut=shut))
             expects.append(Expect(LIMIT, key, entries[key].version if key in entries else ABSENT))
     if not writes:
@@ -142,7 +142,7 @@ def _change(found: Found, stops: Mapping[str, KeyStop], *puts: Put) -> Change | 
     return Change([*writes, move_guard(STOPS) if stops else Drop(GUARD, STOPS)], expects, feed_items=RELOAD)
 
 
-def _take_leaves(store: KvStore, stop: KeyStop) -> None:
+def _revoke_permits(store: KvStore, stop: KeyStop) -> None:
     """Revoke the start permits under a stopped key, so that nodes and leaders of any version start none of its jobs.
 
     A concurrent write to an entry means that a node or the leader has already taken that permit.

@@ -103,10 +103,10 @@ def describe_wait(where: WaitingJob, now_ms: int, *, hints: bool = True) -> tupl
     for one in (key, *where.own) if key is not None else where.own:
         if (stop := stops.last(one)) is None:
             continue
-        family = "" if stop.key == one else f", with all of {stop.key},"
+        prefix = "" if stop.key == one else f", with all of {stop.key},"
         argument = shlex.join(["--", stop.key] if stop.key.startswith("-") else [stop.key])
         hint = f"; `callboard key start {argument}` starts it now" * hints
-        text = f"key {one}{family} is {describe_stop(stop, now_ms)}{hint}"
+        text = f"key {one}{prefix} is {describe_stop(stop, now_ms)}{hint}"
         if where.wait_list != ADMIT_LATER or where.position <= now_ms:
             return "stopped", text
         return "delayed", f"it may begin in {span(where.position - now_ms)}. Besides, {text}"

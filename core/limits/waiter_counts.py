@@ -56,7 +56,7 @@ class Names:
     def __init__(self, keys: Iterable[KeyRow], own: str = "") -> None:
         """Give a group to each of `keys` that has a limit or a stop, and to `own`."""
         self.given = {row.key for row in keys if row.limit is not None or row.stop is not None} | ({own} - {""})
-        self._families = sorted((name for name in self.given if name.endswith("*") and name != "*"), key=len,
+        self._prefixes = sorted((name for name in self.given if name.endswith("*") and name != "*"), key=len,
                                 reverse=True)
 
     def of(self, key: str) -> str:
@@ -64,7 +64,7 @@ class Names:
         if key in self.given:
             return key
         head, colon, _ = key.partition(":")
-        return next((name for name in self._families if key.startswith(name[:-1])), f"{head}:*" if colon else key)
+        return next((name for name in self._prefixes if key.startswith(name[:-1])), f"{head}:*" if colon else key)
 
 
 def waiter_groups(lengths: Mapping[str, int], names: Names) -> tuple[WaiterGroup, ...]:
@@ -74,13 +74,13 @@ def waiter_groups(lengths: Mapping[str, int], names: Names) -> tuple[WaiterGroup
         if (key := key_of_list(wait_list)) is not None:
             named.setdefault(names.of(key), []).append(wait_list)
     order = sorted(named, key=lambda name: (-sum(lengths[wait_list] for wait_list in named[name]), name))
-    crowds = [_crowd(name, named[name], lengths) for name in order[:GROUPS_MAX]]
+    groups = [_group_of(name, named[name], lengths) for name in order[:GROUPS_MAX]]
     if others := [wait_list for name in order[GROUPS_MAX:] for wait_list in named[name]]:
-        crowds.append(_crowd("", others, lengths))
-    return tuple(crowds)
+        groups.append(_group_of("", others, lengths))
+    return tuple(groups)
 
 
-def _crowd(name: str, wait_lists: list[str], lengths: Mapping[str, int]) -> WaiterGroup:
+def _group_of(name: str, wait_lists: list[str], lengths: Mapping[str, int]) -> WaiterGroup:
     longest = nlargest(LISTS_MAX, wait_lists, key=lengths.__getitem__)
     return WaiterGroup(name, sum(lengths[wait_list] for wait_list in wait_lists),
                        len({key_of_list(wait_list) for wait_list in wait_lists}),
@@ -138,11 +138,11 @@ def narrowed(tenants: Iterable[TenantWait], wanted: Callable[[Part], bool]) -> t
 
 # The leader's count of waiting jobs by key, used when there are too many for a reader to count. It is informational.
 
-def put_counts(crowds: Sequence[WaiterGroup], tenants: Sequence[TenantWait], now_ms: int) -> Put:
+def put_counts(groups: Sequence[WaiterGroup], tenants: Sequence[TenantWait], now_ms: int) -> Put:
     """Return the write of the current counts."""
-    rows = [[one.name, one.jobs, one.keys, dict(one.wait_lists)] for one in crowds]
-    whose = [[one.name, one.jobs, [list(part) for part in one.parts]] for one in tenants]
-    return Put(WAITER_COUNTS, _NOW, encode([rows, whose], max_bytes=_MAX_BYTES, what="the count of who waits"),
+    rows = [[one.name, one.jobs, one.keys, dict(one.wait_lists)] for one in groups]
+    by_tenant = [[one.name, one.jobs, [list(part) for part in one.parts]] for one in tenants]
+    return Put(WAITER_COUNTS, _NOW, encode([rows, by_tenant], max_bytes=_MAX_BYTES, what="the count of who waits"),
                position=now_ms)
 
 
@@ -162,8 +162,8 @@ def groups_in(entry: KvEntry) -> tuple[WaiterGroup, ...] | None:
     """Return the counts by key, or None if they can't be read."""
     match decode_or_none(entry.data, max_bytes=_MAX_BYTES):
         case [list(rows), *_]:
-            crowds = [crowd for row in rows if (crowd := _group(row)) is not None]
-            return tuple(crowds) if len(crowds) == len(rows) <= GROUPS_MAX + 1 else None
+            groups = [group for row in rows if (group := _group(row)) is not None]
+            return tuple(groups) if len(groups) == len(rows) <= GROUPS_MAX + 1 else None
         case _:
             return None
 

@@ -41,7 +41,7 @@ class FairShares:
 
     def __init__(self) -> None:
         """Start with no turns taken."""
-        self._had: dict[str, float] = {}
+        self._usage: dict[str, float] = {}
         self._weights: dict[str, float] = {}
         self._now = 0.0  # virtual time: the usage of the list served last
         self._order: list[tuple[float, str]] = []  # non-empty lists, sorted by usage
@@ -59,8 +59,8 @@ class FairShares:
         """Activate a wait list that was empty. It earns no credit for its idle time."""
         self._unlist(wait_list)
         self._empty.pop(wait_list, None)
-        self._had[wait_list] = max(self._had.get(wait_list, 0.0), self._now)
-        insort(self._order, (self._had[wait_list], wait_list))
+        self._usage[wait_list] = max(self._usage.get(wait_list, 0.0), self._now)
+        insort(self._order, (self._usage[wait_list], wait_list))
 
     def ends(self, wait_list: str) -> None:
         """Deactivate a wait list."""
@@ -69,13 +69,13 @@ class FairShares:
         if len(self._empty) > EMPTY_MAX:
             oldest = next(iter(self._empty))
             del self._empty[oldest]
-            self._had.pop(oldest, None)
+            self._usage.pop(oldest, None)
             self._weights.pop(oldest, None)
             self.costs.pop(oldest, None)
 
     def _unlist(self, wait_list: str) -> bool:
         """Take a wait list out of the order, and return whether it was active."""
-        entry = self._had.get(wait_list, 0.0), wait_list
+        entry = self._usage.get(wait_list, 0.0), wait_list
         at = bisect_left(self._order, entry)
         found = self._order[at : at + 1] == [entry]
         if found:
@@ -84,11 +84,11 @@ class FairShares:
 
     def is_next(self, wait_list: str) -> bool:
         """Return whether no active wait list was served less."""
-        return self._had.get(wait_list, 0.0) <= self._order[0][0]
+        return self._usage.get(wait_list, 0.0) <= self._order[0][0]
 
     def has_overspent(self, wait_list: str) -> bool:
         """Return whether a list's jobs cost more than `turns` expected, so that others come first now."""
-        return bool(self.costs) and self._had.get(wait_list, 0.0) > self._horizon and not self.is_next(wait_list)
+        return bool(self.costs) and self._usage.get(wait_list, 0.0) > self._horizon and not self.is_next(wait_list)
 
     def record_cost(self, wait_list: str, cost: int) -> None:
         """Record the cost of one of a list's jobs."""
@@ -98,11 +98,11 @@ class FairShares:
     def had_turn(self, wait_list: str, weight: float, cost: int = 1) -> None:
         """Charge a wait list for one turn."""
         self.record_cost(wait_list, cost)
-        had, waits = self._had.get(wait_list, 0.0), self._unlist(wait_list)
-        self._now = max(self._now, had)
-        self._had[wait_list], self._weights[wait_list] = had + cost / weight, weight
+        usage, waits = self._usage.get(wait_list, 0.0), self._unlist(wait_list)
+        self._now = max(self._now, usage)
+        self._usage[wait_list], self._weights[wait_list] = usage + cost / weight, weight
         if waits:
-            insort(self._order, (self._had[wait_list], wait_list))
+            insort(self._order, (self._usage[wait_list], wait_list))
         else:
             self.ends(wait_list)
 

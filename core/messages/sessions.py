@@ -22,7 +22,7 @@ class SessionOver(Control, frozen=True):
 
 @message(42)
 class Abandoned(Control, frozen=True):
-    """Worker to Heartbeat: no child of the old session is left."""
+    """Worker to Heartbeat: no worker process of the old session is left."""
 
     pool: str
 
@@ -67,7 +67,7 @@ class CancelJobs(Message, frozen=True):
 
 @message(48)
 class CloseSession(Control, frozen=True):
-    """Supervisor to Heartbeat: the children are dead, leave the cluster and close the session; answer Drained."""
+    """Supervisor to Heartbeat: no worker process is left, so leave the cluster and the session; answer Drained."""
 
 
 @message(49)

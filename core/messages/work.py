@@ -35,7 +35,7 @@ class Taken(Message, frozen=True):
     """
 
     session: SessionId
-    hands: tuple[AssignedRange, ...]
+    ranges: tuple[AssignedRange, ...]
     permits: tuple[tuple[str, bytes], ...] = ()
 
 
@@ -71,7 +71,7 @@ class TakeAnswered(Message, frozen=True):
     """Worker's store thread to the Worker: rows that the node may run now."""
 
     session: SessionId
-    hands: tuple[AssignedRange, ...] = ()
+    ranges: tuple[AssignedRange, ...] = ()
     healing: bool = False
     error: str = ""
 
@@ -93,7 +93,7 @@ class GatheredDue(Coalesced, frozen=True):
 
 @message(71)
 class ExecutorStopped(Message, frozen=True):
-    """Worker's I/O thread to the Worker: all children have exited and all outcomes were reported."""
+    """Worker's I/O thread to the Worker: all worker processes have exited and all outcomes were reported."""
 
 
 @message(72)
@@ -139,20 +139,20 @@ class StartsAnswered(Message, frozen=True):
         counted: Jobs that may start and count against a rate limit, each with the version of its key-value entry, or 0
             if that is unchanged.
         refused: Jobs that must be admitted again.
-        told: Jobs whose start was reported to the leader.
+        reported: Jobs whose start was reported to the leader.
         error: The reason why the store did not answer. The request is retried.
         holders: Jobs in `free` that may pass their key on, each with the key.
-        successors: Prefetched jobs, each with the key that it waits for.
+        prefetched: Prefetched jobs, each with the key that it waits for.
         serial: Jobs with a serial key, each with that key and the id of the job that it waits for, if any.
     """
 
     free: tuple[Token, ...] = ()
     counted: tuple[tuple[Token, int], ...] = ()
     refused: tuple[Token, ...] = ()
-    told: tuple[Token, ...] = ()
+    reported: tuple[Token, ...] = ()
     error: str = ""
     holders: tuple[tuple[Token, str], ...] = ()
-    successors: tuple[tuple[Token, str], ...] = ()
+    prefetched: tuple[tuple[Token, str], ...] = ()
     serial: tuple[tuple[Token, str, str], ...] = ()
 
 

@@ -54,7 +54,7 @@ _EVERY_MAX_S: Final = 366 * 86_400
 _FIELDS: Final = 5
 _DAYS: Final = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT")
 _MONTHS: Final = ("", "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC")
-_ROUND: Final = {1: (0, 24, ()), 3: (1, 12, _MONTHS), 4: (0, 7, _DAYS)}
+_WRAPPING: Final = {1: (0, 24, ()), 3: (1, 12, _MONTHS), 4: (0, 7, _DAYS)}
 """Fields whose ranges wrap around: the first value, the number of values, and their names."""
 _RANGE: Final = re.compile(r"(\d{1,2}|[A-Z]{3})-(\d{1,2}|[A-Z]{3})(?:/(\d{1,2}))?")
 _STEP: Final = re.compile(r"\*/(\d{1,9})")
@@ -102,7 +102,7 @@ def parse(line: str, timezone: str) -> CronExpression:
     if len(fields) != _FIELDS:
         raise InvalidSchedule(f"cron expression {line!r} has {len(fields)} fields, but needs five: "
                               "minute hour day-of-month month day-of-week, for example '0 9 * * MON-FRI'")
-    text = " ".join(_rolled_out(field, *_ROUND[at]) if at in _ROUND else field for at, field in enumerate(fields))
+    text = " ".join(_expanded(field, *_WRAPPING[at]) if at in _WRAPPING else field for at, field in enumerate(fields))
     try:
         first = next(CronSim(text, _FROM), None)
     except CronSimError as error:
@@ -149,7 +149,7 @@ def check_steps(cron: CronExpression) -> None:
                                       f"since {units} restart with it: a step is at most {size}{longer}")
 
 
-def _rolled_out(field: str, first: int, count: int, names: tuple[str, ...]) -> str:
+def _expanded(field: str, first: int, count: int, names: tuple[str, ...]) -> str:
     """Expand a field's wrap-around ranges: `FRI-SUN` becomes `5,6,0`."""
     def number(word: str) -> int:
         return int(word) if word.isdecimal() else names.index(word) if word in names else -1
@@ -175,7 +175,7 @@ def zone(timezone: str) -> tzinfo:
     try:
         return ZoneInfo(timezone)
     except (KeyError, ValueError, OSError) as error:
-        near = min((name for name in available_timezones() if _is_slip(timezone, name)), default="")
+        near = min((name for name in available_timezones() if _is_typo(timezone, name)), default="")
         hint = f" (did you mean {near!r}?)" if near else ""
         raise InvalidSchedule(f"unknown time zone {timezone[:60]!r}{hint}; use an IANA name such as 'Europe/Berlin' "
                               "or 'UTC'", cause=error) from error
@@ -237,7 +237,7 @@ def newest_tick(cron: CronExpression, last_ms: int, now_ms: int) -> int | None:
     return newest
 
 
-def _is_slip(typed: str, name: str) -> bool:
+def _is_typo(typed: str, name: str) -> bool:
     """Return True if `typed` looks like a typo of a zone's name.
 
     That is one wrong, missing or extra letter, two swapped letters, another case, or a city without its region. Merely

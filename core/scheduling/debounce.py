@@ -1,6 +1,6 @@
 """Debounce: of many pushes with one key, only the last runs. Until due, it is two key-value entries and no job row.
 
-| kind | id | line | place | data |
+| kind | id | list | position | data |
 |---|---|---|---|---|
 | `debounce` | key | | due time | the job's id, name and queue, and the time of the first push |
 | `debounced` | job | key | | the job from the last push; encrypted if there is a payload key |

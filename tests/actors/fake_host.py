@@ -1,4 +1,4 @@
-"""An executor on a page: runs jobs on threads of the test's process, so that actors are tested without children."""
+"""A fake executor that runs jobs on threads, so that actors are tested without worker processes."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ class FakeExecutor:
         completed, others = (TokenRange(job.token),), ()
         try:
             if job.name not in self.host.names:
-                raise RuntimeError(RunEnd(job.token, EndKind.UNKNOWN_JOB))  # noqa: TRY301 - as a child would say it
+                raise RuntimeError(RunEnd(job.token, EndKind.UNKNOWN_JOB))  # noqa: TRY301 - as a process would
             result = self.host.handler(job)
             if isinstance(result, bytes):
                 completed, others = (), (RunEnd(job.token, EndKind.COMPLETED, result=result),)

@@ -91,13 +91,13 @@ def test_late_dispatch_restarts_no_job_of_a_reconciled_assignment(bench, submitt
 
 
 @pytest.mark.parametrize(("gather_s", "pushed", "reported"),
-                         [(3_600.0, "pack", 0), (0.02, "pack", 2), (3_600.0, "one", 2), (3_600.0, "once", 0),
+                         [(3_600.0, "batch", 0), (0.02, "batch", 2), (3_600.0, "one", 2), (3_600.0, "once", 0),
                           (0.02, "once", 2)])
 def test_batch_completions_are_briefly_coalesced_in_a_backlog(bench, monkeypatch, gather_s, pushed, reported):
     monkeypatch.setattr(worker, "CAREFUL_GATHER_S" if pushed == "once" else "GATHER_S", gather_s)
     turns, go = threading.Semaphore(2), threading.Event()
     bench.handler = lambda _job: turns.acquire(blocking=False) or go.wait(30)
-    bench.push_pack(20) if pushed == "pack" else bench.push(20, at_most_once=pushed == "once")
+    bench.push_pack(20) if pushed == "batch" else bench.push(20, at_most_once=pushed == "once")
     bench.node(slots=1, per_slot=20, **SLOW_BEATS)
     eventually(lambda: any(job.started_ms for job in bench.store.jobs(JobState.RUNNING, None, 20)), 10, "a third runs")
     bench.wait_completed(reported)

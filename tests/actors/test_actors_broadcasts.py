@@ -1,4 +1,4 @@
-"""Nodes hear each other and clients through the cluster backend: judged, bounded, answered within a deadline."""
+"""Broadcasts through the cluster backend are verified, bounded, answered within a deadline."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ KEY = "k" * 32
 
 
 class Caller:
-    """A client by hand: what it says, and what it hears that is for it."""
+    """A minimal client that sends requests and collects its replies."""
 
     def __init__(self, bench, *, me=f"{CLIENT}1", keys=(), cluster_id=None):
         self.bench, self.me = bench, me
@@ -69,8 +69,8 @@ class Caller:
                                           timeout_s), f"{len(self.received)} of {count}"
             return list(self.received)
 
-    def ask(self, node, message, **about):
-        self.send(node, message, **about)
+    def ask(self, node, message, **fields):
+        self.send(node, message, **fields)
         envelope = self.wait()[0]
         self.received.clear()
         return decode_message(envelope.body)
@@ -78,7 +78,7 @@ class Caller:
 
 @pytest.fixture
 def listening(bench):
-    """Starts nodes, and waits until they hear."""
+    """Starts nodes, and waits until they have subscribed."""
     def start(name="n1", **settings):
         node = bench.node(name, **settings)
         node.events.wait("cluster.listening")
@@ -120,9 +120,10 @@ def test_one_broadcast_asks_every_node(bench, listening):
     assert {answer.boot_id for answer in answers} == {node.parts.info.boot_id for node in nodes}
 
 
-def refusal(bench, node, reason, *, kind=Kind.REQUEST, message=None, data=None, target=True, **about):
+def refusal(bench, node, reason, *, kind=Kind.REQUEST, message=None, data=None, target=True, **fields):
     """Say something that must be refused for this reason, and have the node answer something good behind it."""
-    Caller(bench, **about).send(node if target else None, message or SetPaused("default", paused=True), kind, data=data)
+    Caller(bench, **fields).send(node if target else None, message or SetPaused("default", paused=True), kind,
+                                 data=data)
     eventually(lambda: reason in {line["reason"] for line in node.events.named("cluster.message_refused")}, 5.0, reason)
     assert not any(row.paused for row in bench.store.counts())
 
@@ -226,7 +227,7 @@ def test_a_flood_is_bounded_and_the_node_answers_behind_it(bench, listening, mon
     eventually(lambda: {"too many at once"} <= {e["reason"] for e in node.events.named("cluster.message_refused")}, 5.0,
                "a refusal")
     go.set()
-    eventually(lambda: sum(e["times"] for e in node.events.named("cluster.message_refused")) == 101, 10.0, "all told")
+    eventually(lambda: sum(e["times"] for e in node.events.named("cluster.message_refused")) == 101, 10.0, "logged")
     assert len(node.events.named("cluster.message_refused")) < 10  # coalesced
     assert isinstance(Caller(bench).ask(node, AskStatus()), NodeStatus)
 
@@ -244,7 +245,7 @@ def test_nobody_gets_an_answer_after_its_deadline(bench, listening, monkeypatch)
     monkeypatch.setattr(bench.store, "set_desired", slow)
     caller.send(node, Scale("default", 2), timeout_s=0.05)
     assert asked.wait(10.0)
-    threading.Event().wait(0.1)  # the deadline passes: that is what is on trial
+    threading.Event().wait(0.1)  # the deadline passes: that is the case under test
     late.set()
     caller.send(node, AskStatus(), correlation="second")
     assert [envelope.correlation for envelope in caller.wait()] == ["second"]

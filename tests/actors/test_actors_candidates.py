@@ -1,4 +1,4 @@
-"""Many nodes: five stand for election, the others look on, and take over when none of the five is left."""
+"""Many nodes: five are candidates, and the others take over when none of the five is left."""
 
 from __future__ import annotations
 
@@ -46,14 +46,14 @@ def bench(bench, monkeypatch):
 
 @pytest.fixture
 def crowd(bench, monkeypatch):
-    """Seven nodes, each older than the next, that have looked at each other while another program leads."""
-    bench.cluster.campaign("another program", 1.0)  # a node that won before its first look would never look
+    """Seven nodes, each older than the next, that have read the member list while another program leads."""
+    bench.cluster.campaign("another program", 1.0)  # a node that won before its first read would never read
     monkeypatch.setattr(bench.cluster, "campaign", campaigns := Campaigns(bench))
     nodes = []
     for number in range(NODES):
         nodes.append(bench.node(f"n{number}", lease_ttl_s=0.6))
         eventually(lambda: bench.store.store_now_ms() > nodes[-1].parts.info.started_ms, 10.0, "the next is younger")
-    eventually(lambda: all(_observes(node) for node in nodes[5:]), 10.0, "the two youngest look on")
+    eventually(lambda: all(_observes(node) for node in nodes[5:]), 10.0, "the two youngest only observe")
     return nodes, campaigns
 
 
@@ -78,7 +78,7 @@ def test_while_one_leads_the_others_only_read_that(crowd, bench, monkeypatch):
     _, campaigns = crowd
     polls, read_leader = [], bench.cluster.leader
     monkeypatch.setattr(bench.cluster, "leader", lambda: polls.append(None) or read_leader())
-    eventually(lambda: len(polls) > 3 * NODES, 10.0, "they look")
+    eventually(lambda: len(polls) > 3 * NODES, 10.0, "they poll")
     assert not campaigns.owners()
 
 

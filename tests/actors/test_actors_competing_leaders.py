@@ -10,7 +10,7 @@ from callboard.backends.store.memory import MemoryStore
 
 @pytest.fixture
 def other(bench):
-    """Nodes of another store, which has the same cluster; each is told that the cluster is nobody's own."""
+    """Nodes of another store, which has the same cluster; each knows that the backend may be shared."""
     store = MemoryStore(max_jobs=100, clock=bench.clock)
 
     def node(name, **settings):

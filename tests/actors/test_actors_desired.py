@@ -13,7 +13,7 @@ from callboard.core.records import Desired
 
 
 @pytest.mark.parametrize(("ordered", "holds"), [(9, 9), (0, 0), (10**6, SLOTS_MAX), (-5, 0)])
-def test_an_order_holds_within_the_bounds_of_a_pool(ordered, holds, bench):
+def test_an_override_holds_within_the_bounds_of_a_pool(ordered, holds, bench):
     node = bench.node()
     node.events.wait("heartbeat.session_opened")
     bench.store.set_desired(Desired("default", "*", ordered))
@@ -23,7 +23,7 @@ def test_an_order_holds_within_the_bounds_of_a_pool(ordered, holds, bench):
     assert not node.events.named("supervisor.actor_died")
 
 
-def test_a_pool_of_several_queues_obeys_the_newest_order_for_any_of_them(bench):
+def test_a_pool_of_several_queues_obeys_the_newest_override_for_any_of_them(bench):
     node = bench.node(queue="emails,default")
     node.events.wait("heartbeat.session_opened")
     for count, order in enumerate((Desired("emails", "*", 9), Desired("default", "*", 5), Desired("emails", "n1", 7),

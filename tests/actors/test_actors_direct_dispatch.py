@@ -1,4 +1,4 @@
-"""A job that a push gave to this node runs once, whether its ring or the healing take comes first."""
+"""A job that a push gave to this node runs once, whether its notification or reconciliation comes first."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def taken(seq, body=b""):
 
 
 class Store:
-    """Its rings are the test's; a healing take finds `running`."""
+    """The test sends its notifications; reconciliation finds `running`."""
 
     def __init__(self):
         self.running = ()
@@ -86,7 +86,7 @@ def test_dispatch_after_reconciliation_starts_no_duplicate(store, started, answe
     takes.heal(ONE, Now(), ())
     store.subscribers[ONE, "q"](taken(1))
     store.subscribers[ONE, "q"](taken(2))
-    assert [[job.id for job in TakenJobs(answer.hands)] for answer in answers] == [["j1"]]
+    assert [[job.id for job in TakenJobs(answer.ranges)] for answer in answers] == [["j1"]]
     assert started == [taken(2)]
 
 

@@ -1,4 +1,4 @@
-"""Short delays are exact: who writes a job that is soon due rings, and the leader looks again when the next is due."""
+"""Short delays are exact: a job that is due soon notifies the leader, which polls at its due time."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ class Calls(list):
 
 
 class Store:
-    """Notes for whom it was asked; `within` happens while it answers."""
+    """Records the sessions that it was asked for; `within` happens while it answers."""
 
     def __init__(self):
         self.asked = []
@@ -66,7 +66,7 @@ def test_the_take_that_waits_is_for_the_newest_session():
     assert store.asked == [(2, None)]
 
 
-def test_to_heal_is_never_left_out_and_always_answered():
+def test_reconciliation_is_never_skipped_and_always_answered():
     store, io, answers, takes = made()
     takes.ask(1, io)
     takes.heal(1, io, ("held",))

@@ -59,7 +59,7 @@ def test_prefetched_job_starts_without_the_store_and_no_outcome_precedes_its_han
     with monkeypatch.context() as patch:
         patch.setattr(bench.store, "apply_changes", away)
         key.end("j2")
-        eventually(lambda: len(tries) > 1 and "j4" in key.began, 20.0, "it starts, and that is told again")
+        eventually(lambda: len(tries) > 1 and "j4" in key.began, 20.0, "it starts, and that is sent again")
         assert (bench.store.job("j2").state, len(key.began)) == (JobState.RUNNING, 5)
     key.end(*IDS)
     bench.wait_completed(JOBS)

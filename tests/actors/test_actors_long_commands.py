@@ -8,7 +8,7 @@ from callboard.actors.framework.directory import ask_later
 from callboard.core.messages import Done, ForgetFailed, PurgeQueue, RetryAllFailed
 
 
-def test_jobs_go_on_while_a_node_carries_out_a_long_order(bench):
+def test_jobs_go_on_while_a_node_carries_out_a_bulk_command(bench):
     node = bench.node()
     node.events.wait("dispatcher.term_begun")
     go, answered, answers = threading.Event(), threading.Event(), []

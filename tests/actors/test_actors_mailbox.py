@@ -12,81 +12,81 @@ from callboard.core.errors import QueueFull
 from callboard.core.messages import DesiredChanged, Freed, Hello, Notified, PushJobs
 
 
-def put(box, message):
-    box.put(Envelope(message))
+def put(mailbox, message):
+    mailbox.put(Envelope(message))
 
 
-def take_all(box):
+def take_all(mailbox):
     found = []
-    while not box.empty():
-        found.append(box.get().message)
+    while not mailbox.empty():
+        found.append(mailbox.get().message)
     return found
 
 
 def test_control_overtakes_work():
-    box = Mailbox()
-    put(box, PushJobs(()))
-    put(box, Hello("a"))
-    assert [type(m) for m in take_all(box)] == [Hello, PushJobs]
+    mailbox = Mailbox()
+    put(mailbox, PushJobs(()))
+    put(mailbox, Hello("a"))
+    assert [type(m) for m in take_all(mailbox)] == [Hello, PushJobs]
 
 
 def test_work_keeps_its_order():
-    box = Mailbox()
+    mailbox = Mailbox()
     sent = [DesiredChanged(()), PushJobs(()), DesiredChanged(())]
     for message in sent:
-        put(box, message)
-    assert take_all(box) == sent
+        put(mailbox, message)
+    assert take_all(mailbox) == sent
 
 
 def test_coalesced_messages_wait_once_and_may_come_again_once_taken():
-    box = Mailbox()
+    mailbox = Mailbox()
     for _ in range(5):
-        put(box, Notified())
-    put(box, Freed())
-    assert take_all(box) == [Notified(), Freed()]
-    put(box, Notified())
-    assert take_all(box) == [Notified()]
+        put(mailbox, Notified())
+    put(mailbox, Freed())
+    assert take_all(mailbox) == [Notified(), Freed()]
+    put(mailbox, Notified())
+    assert take_all(mailbox) == [Notified()]
 
 
 def test_work_beyond_the_bound_is_refused_and_control_is_not():
-    box = Mailbox(limit=3)
+    mailbox = Mailbox(limit=3)
     for _ in range(3):
-        put(box, PushJobs(()))
+        put(mailbox, PushJobs(()))
     with pytest.raises(QueueFull, match="3"):
-        put(box, PushJobs(()))
-    put(box, Hello("a"))
-    assert len(box) == 4
+        put(mailbox, PushJobs(()))
+    put(mailbox, Hello("a"))
+    assert len(mailbox) == 4
 
 
 def test_a_hint_is_taken_by_a_full_mailbox_once():
-    box = Mailbox(limit=1)
-    put(box, PushJobs(()))
+    mailbox = Mailbox(limit=1)
+    put(mailbox, PushJobs(()))
     for _ in range(3):
-        put(box, Notified())
-    assert take_all(box) == [Notified(), PushJobs(())]
+        put(mailbox, Notified())
+    assert take_all(mailbox) == [Notified(), PushJobs(())]
 
 
 def test_hints_and_work_take_turns():
-    box = Mailbox()
+    mailbox = Mailbox()
     for _ in range(3):
-        put(box, PushJobs(()))
+        put(mailbox, PushJobs(()))
     for hint in (Notified(), Freed()):
-        put(box, hint)
-    assert take_all(box) == [Notified(), PushJobs(()), Freed(), PushJobs(()), PushJobs(())]
+        put(mailbox, hint)
+    assert take_all(mailbox) == [Notified(), PushJobs(()), Freed(), PushJobs(()), PushJobs(())]
 
 
 def test_a_full_mailbox_never_blocks_two_actors_that_flood_each_other():
     left, right = Mailbox(limit=10), Mailbox(limit=10)
     refused = []
 
-    def flood(box):
+    def flood(mailbox):
         for _ in range(1000):
             try:
-                put(box, PushJobs(()))
+                put(mailbox, PushJobs(()))
             except QueueFull:
                 refused.append(1)
 
-    threads = [threading.Thread(target=flood, args=(box,)) for box in (left, right)]
+    threads = [threading.Thread(target=flood, args=(mailbox,)) for mailbox in (left, right)]
     for thread in threads:
         thread.start()
     for thread in threads:
@@ -96,10 +96,10 @@ def test_a_full_mailbox_never_blocks_two_actors_that_flood_each_other():
 
 
 def test_get_waits_for_a_message():
-    box = Mailbox()
+    mailbox = Mailbox()
     found = []
-    thread = threading.Thread(target=lambda: found.append(box.get().message))
+    thread = threading.Thread(target=lambda: found.append(mailbox.get().message))
     thread.start()
-    put(box, Hello("late"))
+    put(mailbox, Hello("late"))
     thread.join(5)
     assert found == [Hello("late")]

@@ -1,4 +1,4 @@
-"""G3, on the node: the store hears what has begun, after the start; before it where a job is careful."""
+"""G3, on the node: a start mark is stored after the start, or before it for a careful job."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from callboard.core.errors import StoreUnavailable
 from callboard.core.execution.runs import EndKind, RunEnd, RunningJob
 from callboard.core.records import CancelResult, Epoch, Held, JobState, Token
 
-SLOW_BEATS = {"session_ttl_s": 30.0}  # so that no heartbeat hears of what the mark is to hear of first
+SLOW_BEATS = {"session_ttl_s": 30.0}  # so that the mark meets an ended session before a heartbeat does
 
 
 class Calls:
@@ -68,7 +68,7 @@ def test_jobs_that_start_and_end_within_a_batch_cost_no_mark(bench, calls):
 
 
 def test_a_job_whose_own_code_has_not_begun_is_not_marked(bench, calls, monkeypatch):
-    """Its child was put aside: if the node dies now, the job has not started."""
+    """Its worker process was preempted: if the node dies now, the job has not started."""
     begun, polls, real = threading.Event(), threading.Semaphore(0), FakeExecutor.running
 
     def running(pool):
@@ -88,8 +88,8 @@ def test_a_job_whose_own_code_has_not_begun_is_not_marked(bench, calls, monkeypa
     latch.go.set()
 
 
-def test_a_job_that_has_only_just_begun_is_not_marked_however_long_ago_its_child_had_it():
-    """A child that a busy machine puts aside may die before the job's first line."""
+def test_a_job_that_has_only_just_begun_is_not_marked_however_long_ago_its_process_had_it():
+    """A worker process that a busy machine preempts may die before the job's first line."""
     token = Token(1, 1)
     held = {token: SimpleNamespace(held=Held(1, "j0", token))}
     running, calls = [], []
@@ -106,23 +106,23 @@ def test_a_job_that_goes_on_is_marked_once_and_soon(bench, calls):
     bench.push(1)
     latch.wait(1)
     eventually(lambda: bench.store.job("j0").started_ms is not None, 5.0, "it is marked")
-    bench.push(50, prefix="k")  # looks go on
+    bench.push(50, prefix="k")  # polls go on
     latch.go.set()
     bench.wait_completed(51)
     assert [job for jobs in calls.jobs for job in jobs].count("j0") == 1
 
 
-def test_job_queued_for_a_child_is_marked_at_its_start_without_a_report(bench):
+def test_job_queued_for_a_process_is_marked_at_its_start_without_a_report(bench):
     node = bench.node(slots=1)
     executor = node.parts.host.executors["default"]
-    executor.slots, executor.capacity = 0, lambda _ahead_s: 2  # as before the first child is ready
+    executor.slots, executor.capacity = 0, lambda _ahead_s: 2  # as before the first worker process is ready
     bench.handler = latch = Latch()
     bench.push(1)
     eventually(lambda: bench.store.counts(["default"])[0].running == 1, 5.0, "it is taken")
     polls = []
     real = executor.running
     executor.running = lambda: polls.append(1) or real()
-    eventually(lambda: len(polls) > 4, 5.0, "looks go on")
+    eventually(lambda: len(polls) > 4, 5.0, "polls go on")
     executor.resize(1)
     latch.wait(1)
     eventually(lambda: bench.store.job("j0").started_ms is not None, 5.0, "it is marked")

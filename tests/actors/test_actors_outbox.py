@@ -21,7 +21,7 @@ class Calls(list):
 
 
 class Store:
-    """Notes what came to it, and fails while `away`."""
+    """Records the outcomes that it gets, and fails while `away`."""
 
     def __init__(self):
         self.away = False
@@ -39,16 +39,16 @@ class Desk:
 
     def __init__(self):
         self.store, self.io, self.answers = Store(), Calls(), []
-        self.box = Outbox(self.store, self.answers.append)
+        self.outbox = Outbox(self.store, self.answers.append)
 
     def ended(self, session, name):
-        self.box.add([Outcome(Held(name, name, Token(1, 1)), OutcomeKind.COMPLETED)])
-        self.box.flush(session, self.io)
+        self.outbox.add([Outcome(Held(name, name, Token(1, 1)), OutcomeKind.COMPLETED)])
+        self.outbox.flush(session, self.io)
 
     def answer(self):
         """The call on its way comes back: the pause until it is to be sent again, or what the store has."""
         self.io.one()
-        return self.box.failed() if self.answers.pop().receipt is None else self.box.settled()
+        return self.outbox.failed() if self.answers.pop().receipt is None else self.outbox.settled()
 
 
 def test_write_that_failed_before_the_session_ended_is_dropped():
@@ -56,8 +56,8 @@ def test_write_that_failed_before_the_session_ended_is_dropped():
     desk.store.away = True
     desk.ended(1, "old")
     assert desk.answer() > 0
-    desk.box.drop()
-    desk.box.resend(None, desk.io)  # the pause is over before there is a new session
+    desk.outbox.drop()
+    desk.outbox.resend(None, desk.io)  # the pause is over before there is a new session
     desk.store.away = False
     desk.ended(2, "new")
     desk.answer()
@@ -67,12 +67,12 @@ def test_write_that_failed_before_the_session_ended_is_dropped():
 def test_write_that_fails_after_the_session_ended_is_dropped_and_blocks_nothing():
     desk = Desk()
     desk.ended(1, "old")
-    desk.box.drop()
+    desk.outbox.drop()
     desk.ended(2, "new")
     desk.store.away = True
     assert desk.answer() == 0.0
     desk.store.away = False
-    desk.box.flush(2, desk.io)
+    desk.outbox.flush(2, desk.io)
     desk.answer()
     assert desk.store.came == [(2, ["new"])]
 
@@ -80,13 +80,13 @@ def test_write_that_fails_after_the_session_ended_is_dropped_and_blocks_nothing(
 def test_write_that_arrives_after_the_session_ended_is_reported_as_usual():
     desk = Desk()
     desk.ended(1, "old")
-    desk.box.drop()
+    desk.outbox.drop()
     assert [outcome.held.id for outcome in desk.answer()] == ["old"]
     desk.ended(2, "new")
     desk.store.away = True
     assert desk.answer() > 0
     desk.store.away = False
-    desk.box.resend(2, desk.io)
+    desk.outbox.resend(2, desk.io)
     desk.answer()
     assert [came for _, came in desk.store.came] == [["old"], ["new"]]
 
@@ -101,9 +101,9 @@ def test_a_node_whose_session_ends_while_its_outcomes_wait_works_on_in_the_next(
             raise StoreUnavailable("away")
         return real(session, outcomes)
 
-    def open_late(*about, **more):
+    def open_late(*args, **more):
         assert not ended.is_set() or go.wait(10)  # one that a busy machine lets end before the job runs has a next one
-        return open_session(*about, **more)
+        return open_session(*args, **more)
 
     bench.store.finish = finish
     node = bench.node()

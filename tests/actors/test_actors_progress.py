@@ -36,7 +36,7 @@ def calls(bench):
 
 @pytest.fixture
 def job(bench):
-    """A running job, and how it speaks."""
+    """A running job that reports progress."""
     node, started, go = bench.node(), threading.Event(), threading.Event()
 
     def wait(_job):
@@ -62,9 +62,9 @@ def shown(bench):
     return None if progress is None else (progress.fraction, progress.message)
 
 
-def test_the_first_word_is_stored_at_once_and_a_flood_as_the_newest_now_and_then(bench, calls, job):
+def test_the_first_report_is_stored_at_once_and_a_flood_as_the_newest_now_and_then(bench, calls, job):
     job(fraction=0.25, message="begun")
-    eventually(lambda: shown(bench) == (0.25, "begun"), 0.4, "the first word, before half a second")
+    eventually(lambda: shown(bench) == (0.25, "begun"), 0.4, "the first report, before half a second")
     for number in range(1_000):
         job(fraction=number / 1_000, message="flood")
     job(fraction=1.0, message="last")
@@ -75,7 +75,7 @@ def test_the_first_word_is_stored_at_once_and_a_flood_as_the_newest_now_and_then
 
 def test_progress_just_before_the_end_is_stored_with_the_outcome(bench, calls, job):
     job(fraction=0.25, message="begun")
-    eventually(lambda: shown(bench) == (0.25, "begun"), 5.0, "the first word")
+    eventually(lambda: shown(bench) == (0.25, "begun"), 5.0, "the first report")
     job(fraction=1.0, message="last")
     job.end()
     eventually(lambda: bench.store.job("j0").state is JobState.COMPLETED, 5.0, "it is done")
@@ -115,9 +115,9 @@ def test_progress_between_sessions_does_not_delay_the_next_session(bench, job):
     open_session, open_it = bench.store.open_session, threading.Event()
     again, done = threading.Event(), threading.Event()
 
-    def open_late(*about, **more):
+    def open_late(*args, **more):
         assert open_it.wait(10)
-        return open_session(*about, **more)
+        return open_session(*args, **more)
 
     node = bench.nodes[0]
     bench.store.open_session = open_late
@@ -127,7 +127,7 @@ def test_progress_between_sessions_does_not_delay_the_next_session(bench, job):
     node.events.wait("worker.abandoned")
     job(fraction=0.1, message="too late")
     node.tell("worker:default", Adjust(slots=1))
-    node.events.wait("worker.scaled")  # it has heard of both
+    node.events.wait("worker.scaled")  # it has processed both
     bench.handler = lambda _job: again.set() or done.wait(10)
     open_it.set()
     assert again.wait(10)
@@ -135,7 +135,7 @@ def test_progress_between_sessions_does_not_delay_the_next_session(bench, job):
     eventually(lambda: executor.current, 5.0, "it runs again")
     (token,) = executor.current
     executor.events.on_events([ChildEvent("job.progress", 1, token, {"fraction": 0.9, "message": "again"})])
-    eventually(lambda: shown(bench) == (0.9, "again"), 2.0, "the next session's word")
+    eventually(lambda: shown(bench) == (0.9, "again"), 2.0, "the next session's report")
     done.set()
 
 
@@ -145,5 +145,5 @@ def test_progress_between_sessions_does_not_delay_the_next_session(bench, job):
     ({"message": "m" * 900}, (None, "m" * 500)), ({"message": "\0" * 900}, (None, "\\x00" * 125)),
     ({"message": "a\0b\udcff\n\xa0"}, (None, "a\\x00b\\udcff\n\xa0")),
 ])
-def test_progress_from_a_child_is_bounded(fields, reported):
+def test_progress_from_a_worker_process_is_bounded(fields, reported):
     assert progress_of(fields) == reported

@@ -22,7 +22,7 @@ def test_a_worker_never_campaigns_and_works_for_a_leader_that_runs_nothing(bench
     worker = bench.node("w1", role="worker")
     bench.push(3)
     worker.events.wait("heartbeat.session_opened")
-    bench.cluster.resign(bench.cluster.campaign("another program", 1.0))  # its watch rings
+    bench.cluster.resign(bench.cluster.campaign("another program", 1.0))  # its watch is notified
     leader = bench.node("l1", role="leader")
     bench.wait_completed(3)
     assert leader_of(bench) == leader.parts.info.boot_id

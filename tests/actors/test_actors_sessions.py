@@ -64,7 +64,7 @@ def test_reports_of_capacity_wait_as_one_behind_a_slow_store(bench, monkeypatch)
         node.parts.directory.tell(HEARTBEAT, PoolChanged(PoolReport("default", (QueueShare("default"),), 4, capacity)))
         assert reported.wait(10)
     latch.set()
-    eventually(lambda: bench.store.sessions()[0].pools[0].report.capacity == 50, 10.0, "the last one is told")
+    eventually(lambda: bench.store.sessions()[0].pools[0].report.capacity == 50, 10.0, "the last report")
     assert len(calls) == before + 1
 
 
@@ -103,7 +103,7 @@ def test_a_stop_while_the_session_is_being_opened_leaves_none_behind(bench, monk
     assert bench.store.sessions() == ()
 
 
-def test_jobs_that_healing_found_before_the_dispatchers_word_came_run_once(bench, monkeypatch):
+def test_jobs_that_reconciliation_found_before_their_delivery_run_once(bench, monkeypatch):
     late = []
     monkeypatch.setattr(Delivery, "_give", lambda _self, pool, message: late.append((pool, message)))
     node = bench.node()
@@ -118,7 +118,7 @@ def test_jobs_that_healing_found_before_the_dispatchers_word_came_run_once(bench
     assert [job.id for job in bench.runs] == ["j0", "next0"]
 
 
-def test_jobs_that_a_dead_worker_lost_are_not_run_by_the_dispatchers_late_word(bench, monkeypatch):
+def test_jobs_that_a_dead_worker_lost_are_not_run_by_a_late_delivery(bench, monkeypatch):
     def leaving_nothing(self):
         release(self)
         del self.parts.left[self.name]

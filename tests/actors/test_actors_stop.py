@@ -107,7 +107,7 @@ def test_a_supervisor_that_dies_ends_the_node_with_a_code(bench):
 
 
 def test_a_node_has_ended_only_when_its_actors_have_closed_what_they_held(bench, monkeypatch):
-    """The Cluster's last acts, to resign and to leave, are waited for: the backend is closed behind them."""
+    """The Cluster's last calls, to resign and to leave, are waited for: the backend is closed behind them."""
     release, waited, go = ClusterActor.release, threading.Event(), threading.Event()
 
     def slow(self):

@@ -1,4 +1,4 @@
-"""A leader that its store refuses, while the cluster backend, which is another service, still hears it."""
+"""A leader that its store refuses, while the cluster backend, which is another service, still serves it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class Link:
 
     def __getattr__(self, name):
         found = getattr(self._store, name)
-        # bells connect again by themselves
+        # subscriptions reconnect by themselves
         if not callable(found) or name.startswith(("listen", "subscribe_dispatch")):
             return found
 

@@ -91,7 +91,7 @@ def test_a_worker_that_dies_while_the_store_is_away_leaves_its_outcomes_to_the_n
     node = bench.node(slots=1)
     bench.store.finish = away
     bench.push(3)
-    bench.wait_runs(2)  # what this pool takes, before the store has heard of an end
+    bench.wait_runs(2)  # what this pool takes, before the store has an outcome
     assert tried.wait(10)
     eventually(lambda: not node.parts.pools["worker:default"].running(), 10.0, "both have ended: one that runs is lost")
     crash(node, "worker:default", 1)

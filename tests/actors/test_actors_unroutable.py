@@ -18,7 +18,7 @@ QUICK = {"session_ttl_s": 1.0}
 
 
 class Finishes:
-    """The outcomes that the store was told, and the plans."""
+    """The outcomes that the store received, and the plans."""
 
     def __init__(self, store):
         self.finish, self.assign = store.finish, store.assign
@@ -55,7 +55,7 @@ def test_unroutable_jobs_of_a_closed_queue_wait_until_it_opens(bench):
     bench.node("n2", names=("new",))
     polls, read = [], bench.store.unroutable_jobs
     bench.store.unroutable_jobs = lambda: polls.append(1) or read()
-    eventually(lambda: finishes.plans or len(polls) > 5, 20.0, "the leader looks at the shelves")
+    eventually(lambda: finishes.plans or len(polls) > 5, 20.0, "the leader reads unroutable jobs")
     assert finishes.plans == []
     set_hours(bench.store, "default", None)
     bench.wait_completed(1)
@@ -70,7 +70,7 @@ def test_a_job_that_no_node_knows_is_tried_once_and_waits_and_is_named(bench):
     assert (event["name"], event["queue"]) == ("new", "default")
     bench.push(40, prefix="k")
     bench.wait_completed(40)
-    time.sleep(1.0)  # several looks of the leader: what must not happen can't be awaited
+    time.sleep(1.0)  # several polls of the leader: what must not happen can't be awaited
     assert sorted(finishes.not_known()) == ["j0", "j1", "j2"], "each was tried once, and not again"
     assert finishes.plans == []
     assert len(node.events.named("dispatcher.unknown_job")) == 1
@@ -84,10 +84,10 @@ def test_a_job_that_neither_of_two_nodes_can_open_does_not_go_round_between_them
     nodes = [bench.node(name) for name in ("n1", "n2")]
     bench.store.push([NewJob(f"j{n}", "work", "default", SEALED + b"key!" + bytes(50)) for n in range(6)])
     wait_unroutable(bench, 6)
-    eventually(lambda: sum(len(node.events.named("dispatcher.no_key")) for node in nodes) == 1, 10.0, "it is told")
+    eventually(lambda: sum(len(node.events.named("dispatcher.no_key")) for node in nodes) == 1, 10.0, "its event")
     bench.push(20, prefix="k")
     bench.wait_completed(20)
-    time.sleep(1.0)  # several looks of the leader: what must not happen can't be awaited
+    time.sleep(1.0)  # several polls of the leader: what must not happen can't be awaited
     assert sorted(finishes.not_known()) == [f"j{n}" for n in range(6)], "each was tried once, by one of them"
     assert 1 <= sum(len(node.events.named("worker.no_key")) for node in nodes) <= 2, "one for a node, not for a job"
     assert {bench.store.job(f"j{n}").attempts for n in range(6)} == {0}
@@ -132,7 +132,7 @@ def test_at_most_once_jobs_wait_there_too(bench):
     assert {(bench.store.job(f"j{n}").attempts, bench.store.job(f"j{n}").node) for n in range(3)} == {(1, "new")}
 
 
-def test_a_child_that_does_not_know_what_its_node_registered_gets_it_again_slowly(bench):
+def test_a_process_that_does_not_know_what_its_node_registered_gets_it_again_slowly(bench):
     """Whatever the reason: it goes round, but not hot."""
     began_s, times = time.monotonic(), []
 

@@ -61,7 +61,7 @@ def test_scale_is_durable_and_reaches_the_pool(bench):
     assert late.events.wait("worker.scaled")[0]["slots"] == 7
 
 
-def test_an_order_for_one_node_goes_before_the_order_for_all(bench):
+def test_an_override_for_one_node_beats_the_one_for_all(bench):
     bench.store.set_desired(Desired("default", "*", 3))
     bench.store.set_desired(Desired("default", "n1", 5))
     first, second = bench.node("n1"), bench.node("n2")
@@ -201,5 +201,5 @@ def test_pool_with_enough_jobs_does_not_report_each_completion_to_the_leader(ben
     for ended in range(1, 32):
         ends.release()
         bench.wait_completed(ended)
-    eventually(lambda: Freed() in reported, 10.0, "the leader was told")
+    eventually(lambda: Freed() in reported, 10.0, "the message to the leader")
     assert reported.count(Freed()) <= 16

@@ -45,7 +45,7 @@ def begin_term_for_anybody(patch):
     patch(MemoryStore, "begin_term", begin_term)
 
 
-def children_ignore_the_lease(patch):
+def executors_ignore_the_lease(patch):
     extended = Intake.lease_extended
     patch(Intake, "lease_extended", lambda self, message: extended(self, LeaseExtended(math.inf, message.held)))
 
@@ -160,7 +160,7 @@ MUTANTS = (
     paused_processes_count_as_dead, processes_of_other_machines_count_as_dead,
     marks_do_not_arrive, careful_jobs_do_not_wait_for_their_mark, all_that_was_taken_is_charged,
     nothing_is_ever_charged, doubts_are_not_counted, once_is_as_often_as_others,
-    no_epoch_check, trust_from_the_reply, begin_term_for_anybody, children_ignore_the_lease,
+    no_epoch_check, trust_from_the_reply, begin_term_for_anybody, executors_ignore_the_lease,
     lease_from_the_reply, finish_by_id_alone, token_used_again,
     token_goes_round, charge_at_assign, losses_not_counted, assigned_rows_are_charged,
     session_ends_without_its_rows, no_rescue, no_isolation, lost_replies_do_not_heal, known_ids_are_pushed_again,

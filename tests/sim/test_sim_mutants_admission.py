@@ -40,12 +40,12 @@ def rule_6_the_leader_never_polls(patch):
 
 
 def what_waits_for_a_key_holds_up_others(patch):
-    patch(admission, "wait_list_of", lambda _about, _key: f"{KEY}besieged")
+    patch(admission, "wait_list_of", lambda _spec, _key: f"{KEY}besieged")
 
 
 def tenants_come_in_the_order_of_their_names(patch):
     patch(Admission, "_turns", lambda self, _now_ms: [
-        (line, AHEAD * self._slots_of("b")) for line in sorted(self.waiting.lengths) if line.startswith(TENANT)][:1])
+        (name, AHEAD * self._slots_of("b")) for name in sorted(self.waiting.lengths) if name.startswith(TENANT)][:1])
 
 
 def a_rate_counts_nothing(patch):
@@ -55,16 +55,16 @@ def a_rate_counts_nothing(patch):
 def rule_8_a_rate_counts_at_admission(patch):
     admit_or_move = Admission._admit_or_move
 
-    def looking(self, row, now_ms, **more):
+    def counting(self, row, now_ms, **more):
         step = admit_or_move(self, row, now_ms, **more)
         if step.list_name == ADMITTED:
             self.capacity.count_start(row._replace(position=step.position), now_ms)
         return step
 
-    patch(Admission, "_admit_or_move", looking)
+    patch(Admission, "_admit_or_move", counting)
 
 
-def rule_9_who_comes_again_starts_without_leave(patch):
+def rule_9_a_returning_job_starts_without_a_permit(patch):
     patch(start_permits, "start_of", lambda *_, **__: Start.NOW)
 
 
@@ -82,7 +82,7 @@ MUTANTS = (
     rule_1_what_has_ended_holds_its_key, rule_2_a_key_is_free_though_its_job_may_begin_again_at_any_time,
     rule_3_one_key_with_room_is_enough, rule_6_the_leader_never_polls, what_waits_for_a_key_holds_up_others,
     tenants_come_in_the_order_of_their_names, a_rate_counts_nothing, rule_8_a_rate_counts_at_admission,
-    rule_9_who_comes_again_starts_without_leave, a_holder_costs_one, a_start_costs_one,
+    rule_9_a_returning_job_starts_without_a_permit, a_holder_costs_one, a_start_costs_one,
 )
 
 

@@ -9,7 +9,7 @@ from callboard.backends.store.memory import base, direct_dispatch, leader
 from callboard.backends.store.memory.table import Table
 
 
-def an_order_outlives_its_epoch(patch):
+def a_dispatch_rule_outlives_its_epoch(patch):
     begin_term = leader.LeaderOperations.begin_term
 
     def still_waiting(self, claim):
@@ -23,7 +23,7 @@ def an_order_outlives_its_epoch(patch):
 
 def a_job_overtakes_one_that_is_ready(patch):
     patch(direct_dispatch, "_in_force", lambda table,
-          epoch: table.epoch == epoch)  # else a ring for that one ends the order
+          epoch: table.epoch == epoch)  # else that job's notification ends the rule
     patch(direct_dispatch, "_overtakes", lambda *_: False)
 
 
@@ -55,7 +55,7 @@ def a_late_dispatch_restarts_a_job(patch):
 
 
 MUTANTS = (
-    an_order_outlives_its_epoch, a_job_overtakes_one_that_is_ready, a_silent_node_is_given_jobs,
+    a_dispatch_rule_outlives_its_epoch, a_job_overtakes_one_that_is_ready, a_silent_node_is_given_jobs,
     pauses_and_drains_do_not_count, what_waits_for_others_is_given, a_late_dispatch_restarts_a_job,
 )
 

@@ -26,10 +26,10 @@ def rule_17_any_key_will_do(patch):
 
 
 def rule_18_a_handover_is_not_reported(patch):
-    patch(StartPermits, "tell_handovers", lambda _self: None)
+    patch(StartPermits, "store_handovers", lambda _self: None)
 
 
-def rule_18_the_giver_keeps_its_leave(patch):
+def rule_18_the_giver_keeps_its_permit(patch):
     patch(start_permits, "without_permit", lambda flags: flags)
 
 
@@ -39,7 +39,7 @@ def rule_19_the_leader_does_not_read_who_has_taken_over(patch):
 
 MUTANTS = (
     rule_17_a_prefetched_job_starts_at_once, rule_17_any_key_will_do, rule_18_a_handover_is_not_reported,
-    rule_18_the_giver_keeps_its_leave, rule_19_the_leader_does_not_read_who_has_taken_over,
+    rule_18_the_giver_keeps_its_permit, rule_19_the_leader_does_not_read_who_has_taken_over,
 )
 
 

@@ -18,9 +18,9 @@ SEEDS = tuple(filter(has_entities, range(1_000)))
 
 
 def rule_1_priority_counts(patch):
-    first_line = placement.first_wait_list
+    first_list = placement.first_wait_list
     patch(placement, "first_wait_list", lambda key_spec, delay_ms: (
-        first_line(key_spec, delay_ms)[0], delay_ms or NO_TICKET - 60_000 * spec_of(key_spec).priority))
+        first_list(key_spec, delay_ms)[0], delay_ms or NO_TICKET - 60_000 * spec_of(key_spec).priority))
 
 
 def rule_1_a_delayed_job_joins_the_head(patch):

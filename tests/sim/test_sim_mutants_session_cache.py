@@ -9,7 +9,7 @@ from callboard.backends.store.memory import operators
 from callboard.backends.store.memory.table import Changes, Table
 
 
-def _unnoted(patch, owner, name):
+def _unrecorded(patch, owner, name):
     operation = getattr(owner, name)
 
     def silent(self, *args, **kwargs):
@@ -24,15 +24,15 @@ def _unnoted(patch, owner, name):
 
 
 def assignments_are_not_recorded(patch):
-    _unnoted(patch, Table, "_enter")
+    _unrecorded(patch, Table, "_enter")
 
 
 def freed_jobs_are_not_recorded(patch):
-    _unnoted(patch, Table, "_leave")
+    _unrecorded(patch, Table, "_leave")
 
 
 def a_drained_node_is_not_recorded(patch):
-    _unnoted(patch, operators.OperatorOperations, "set_draining")
+    _unrecorded(patch, operators.OperatorOperations, "set_draining")
 
 
 def sessions_that_ended_are_kept(patch):

@@ -10,8 +10,8 @@ from callboard.actors.pool.outbox import Outbox
 from callboard.backends.store.memory import table
 
 
-def the_leaders_late_word_starts_a_healed_job_again(patch):
-    patch(Intake, "taken", lambda self, message: self._run_jobs(message.session, message.hands))
+def the_late_delivery_restarts_a_reconciled_job(patch):
+    patch(Intake, "taken", lambda self, message: self._run_jobs(message.session, message.ranges))
 
 
 def what_the_store_did_not_take_is_not_sent_again(patch):
@@ -27,7 +27,7 @@ def a_death_while_stopping_is_charged(patch):
 
 
 MUTANTS = (
-    the_leaders_late_word_starts_a_healed_job_again, what_the_store_did_not_take_is_not_sent_again,
+    the_late_delivery_restarts_a_reconciled_job, what_the_store_did_not_take_is_not_sent_again,
     a_session_that_ended_is_not_replaced, a_death_while_stopping_is_charged,
 )
 

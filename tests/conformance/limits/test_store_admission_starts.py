@@ -6,7 +6,7 @@ from admissionkit import Leader, limited, line_of
 from storekit import Rig, job
 
 from callboard.core.limits.permits import AGAIN_S
-from callboard.core.limits.start_permits import return_permit, take_permits, tell_started
+from callboard.core.limits.start_permits import report_started, return_permit, take_permits
 from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 
@@ -35,7 +35,7 @@ def test_a_rate_counts_from_the_start_also_for_the_next_leader(rig: Rig):
     assert leader.settle() == Leader(rig).settle() == 0, "it waits for a slot, and may start at any time"
     found = rig.get_one(rig.node())
     assert take_permits(rig.store, [found]).counted
-    tell_started(rig.store, [found.held])
+    report_started(rig.store, [found.held])
     assert Leader(rig).settle() == 0
     rig.clock.advance(9)
     assert Leader(rig).settle() == 0
@@ -54,7 +54,7 @@ def test_rerun_after_a_loss_counts_as_a_new_start(rig: Rig):
     assert leader.settle() == 0
     rig.clock.advance(11)
     assert leader.settle() == 1
-    tell_started(rig.store, [first.held])
+    report_started(rig.store, [first.held])
     rig.clock.advance(11)
     assert leader.settle() == 0, "late word of the first run says nothing of the next"
     again = rig.get_one(session)

@@ -38,8 +38,8 @@ def receiver(*keys, cluster_id="c1"):
     return BroadcastFilter(cluster_id, ClusterKeys(keys))
 
 
-def broadcast(*keys, me="client-1", cluster_id="c1", body=b"body", at_s=NOW_S, **about):
-    return Sender(cluster_id, me, ClusterKeys(keys)).seal(Kind.REQUEST, body, at_s, **about)
+def broadcast(*keys, me="client-1", cluster_id="c1", body=b"body", at_s=NOW_S, **fields):
+    return Sender(cluster_id, me, ClusterKeys(keys)).seal(Kind.REQUEST, body, at_s, **fields)
 
 
 @pytest.fixture

@@ -46,7 +46,7 @@ def keys(job) -> tuple:
 
 
 def told(name: str):
-    """The job as a node tells it to who has no code."""
+    """The job's spec, as a node sends it to clients without its code."""
     specs = tuple(spec for spec in registry.specs() if spec.name == name)
     return decode_message(encode_message(KnownJobs(specs))).specs[0]
 

@@ -1,4 +1,4 @@
-"""Arguments from a shell, by what a node tells of a job."""
+"""Arguments from a shell, parsed by a job's spec."""
 
 from __future__ import annotations
 

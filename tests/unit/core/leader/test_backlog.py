@@ -1,4 +1,4 @@
-"""Due jobs by turns where one queue has a heap of them."""
+"""Due jobs by turns where one queue has a backlog."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def test_most_recently_due_jobs_come_first():
     assert table.promote(backlog, 100, NOW_MS + 5) == ["new"]
 
 
-def test_each_queue_behind_the_heap_has_its_share_until_it_is_empty():
+def test_each_queue_behind_the_backlog_has_its_share_until_it_is_empty():
     size = 3 * KEPT_MAX
     table = Table(heap=range(40_000), one=range(50_000, 50_000 + size), two=range(60_000, 60_000 + size),
                   three=range(70_000, 70_010))

@@ -63,7 +63,7 @@ def test_idle_leader_requests_one_notification(state, ready, then):
     (Dispatch(single_node=True), 3, 3, 5, NextAction.NOTHING),
     (Dispatch(single_node=True), 3, 2, 5, NextAction.ROUND),
     (Dispatch(seen=ALONE, single_node=True), 3, 3, 5, NextAction.ROUND),
-    (Dispatch(), 3, 0, 5, NextAction.NOTHING)])  # the store rings, after a plan that gave nothing
+    (Dispatch(), 3, 0, 5, NextAction.NOTHING)])  # the store notifies, after a plan that gave nothing
 def test_plan_result_decides_the_next_action(state, planned, given, ready, then):
     assert state.after_plan(planned=planned, given=given, ready=ready, most=10) is then
 

@@ -35,7 +35,7 @@ def test_many_queues_use_a_poll_instead_of_an_assignment_each():
 
 
 @given(surveys)
-def test_only_who_may_get_something_gets_what_it_serves(survey):
+def test_only_open_pools_get_jobs_of_their_queues(survey):
     plan = eager_plan(survey, SessionId(1))
     assert not survey.isolated or plan.empty
     views = {view.session: view for view in survey.sessions}

@@ -18,7 +18,7 @@ def view(session, counter=7):
 
 
 def watched(*polls):
-    """A watch after looks at (instant, {session: counter})."""
+    """A watch after polls at (instant, {session: counter})."""
     watch = Watch()
     for at_s, counters in polls:
         readings = {session: Reading(counter, TTL_S) for session, counter in counters.items()}
@@ -31,7 +31,7 @@ def test_a_counter_that_stands_still_for_half_of_the_ttl_is_suspected_until_it_m
     assert suspects([view(1)], early, {}) == set()
     late = watched((0.0, {1: 7}), (1.0, {1: 7}), (2.0, {1: 7}))
     assert suspects([view(1)], late, {}) == {1}
-    assert suspects([view(1, counter=8)], late, {}) == set()  # read since the last look
+    assert suspects([view(1, counter=8)], late, {}) == set()  # read since the last poll
 
 
 def test_a_session_that_the_watch_has_not_seen_is_not_suspected():

@@ -166,7 +166,7 @@ def test_others_may_join_a_job_that_has_been_alone_for_a_while_but_no_second_one
     assert (given, others) == ([], 3)
 
 
-def test_the_next_one_has_its_own_while():
+def test_the_next_isolated_job_has_its_own_time_limit():
     """A node that was emptied long ago, or had a job for long, starts over."""
     _, _, turns = hold_up(100.0, Turns(), Survey((session(1, held=1, isolating=True),), {}, ()))
     given, others, turns = hold_up(500.0, turns, Survey((session(1, held=2),), {"a": 5}, bad(2)))

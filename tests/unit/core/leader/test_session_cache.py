@@ -71,7 +71,7 @@ def test_session_cache_matches_a_full_survey(acts):
 
 
 def read(store, surveys, *, counters=False):
-    """One round's survey, which must show all sessions; what the store was told to be known."""
+    """One round's survey, which must show all sessions; return the change numbers that it sent."""
     del store.asked[:]
     assert surveys.read(None, 1, counters=counters).sessions == tuple(store.views.values())
     return store.asked

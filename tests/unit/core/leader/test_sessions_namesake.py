@@ -6,7 +6,7 @@ PATIENCE_S = 7.0
 
 
 def polls(*seen):
-    """Look again and again: (session, counter, when); the times at which it was found to live."""
+    """Poll repeatedly: (session, counter, when); the times at which it was found to live."""
     namesake, lived = None, []
     for session, counter, now_s in seen:
         namesake, lives = wait_for(namesake, session, counter, now_s, PATIENCE_S)

@@ -95,7 +95,7 @@ def test_each_session_has_its_own_ttl():
 
 polls = st.lists(
     st.tuples(
-        st.floats(0.0, 4.0),  # until the next look
+        st.floats(0.0, 4.0),  # until the next read
         st.floats(0.0, 1.0),  # how long it took
         st.booleans(),
         st.dictionaries(st.integers(1, 4), st.integers(0, 2), max_size=4),
@@ -105,10 +105,10 @@ polls = st.lists(
 
 
 @given(polls)
-def test_an_ended_session_stood_still_for_its_ttl_of_truly_watched_time(looks):
-    """Counts again, in another way: sum over neighbouring good looks since the counter last moved."""
+def test_an_ended_session_stood_still_for_its_ttl_of_truly_watched_time(reads):
+    """Counts again, in another way: sum over neighbouring good reads since the counter last moved."""
     watch, now_s, history = Watch(), 0.0, []
-    for wait_s, took_s, ok, counters in looks:
+    for wait_s, took_s, ok, counters in reads:
         now_s += wait_s
         watch, ended = poll(watch, now_s, counters, ok=ok, took_s=took_s)
         history.append((now_s, now_s + took_s, ok, counters))
@@ -131,7 +131,7 @@ def test_a_node_that_beats_within_its_ttl_is_never_ended(waits, share):
     watch, now_s, counter, beaten_s = Watch(), 0.0, 0, 0.0
     for wait_s in waits:
         now_s += wait_s
-        while now_s - beaten_s >= TTL_S * share - 1.0:  # the counter may be seen a look late
+        while now_s - beaten_s >= TTL_S * share - 1.0:  # the counter may be seen a read late
             beaten_s += max(TTL_S * share - 1.0, 0.05)
             counter += 1
         watch, ended = poll(watch, now_s, {1: counter})

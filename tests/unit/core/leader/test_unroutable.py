@@ -51,7 +51,7 @@ def give(found, *views, closed=frozenset(), max_batch=100):
     return {(one.session, one.queue): one.jobs for one in plan.reroutes}, more
 
 
-def test_only_who_knows_the_name_gets_it():
+def test_only_a_node_that_knows_the_name_gets_it():
     found = unroutable(unroutable_group(), s1=("old",), s2=("old", "new"))
     assert give(found, view(1), view(2)) == ({(2, "q"): 3}, False)
     assert give(found, view(1)) == ({}, False)
@@ -60,7 +60,7 @@ def test_only_who_knows_the_name_gets_it():
     assert plan.reroutes == (RerouteAssignment(SessionId(2), "q", "q", unroutable_list("q", "new"), 3),)
 
 
-def test_only_who_serves_the_queue_and_is_open_gets_it():
+def test_only_an_open_node_that_serves_the_queue_gets_it():
     found = unroutable(unroutable_group(), s1=("new",))
     assert give(found, view(1, queue="r")) == ({}, False)
     assert give(found, view(1, draining=True)) == ({}, False)

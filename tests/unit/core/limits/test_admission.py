@@ -103,7 +103,7 @@ def test_a_key_lets_so_many_run_and_the_others_wait_in_their_order():
     assert place.began[3:] == ["urgent", "c"]
 
 
-def test_a_key_without_numbers_lets_one_run_and_a_family_gives_them():
+def test_a_key_without_numbers_lets_one_run_and_a_prefix_gives_them():
     place = Place(account_all=KeyLimit(running=2), acc_all=KeyLimit(running=1))
     place.push("a", "b", "c", keys=["account:7"])
     place.push("d", "e", keys=["nobody's"])
@@ -175,7 +175,7 @@ def test_a_rate_holds_in_each_stretch_of_its_length(rate):
 def test_a_rate_counts_from_the_start_however_late_that_is():
     place = Place(api=KeyLimit(rate=2, per_s=10.0))
     place.push("a", "b", "c", keys=["api"])
-    assert place.admission.next_ms(place.now_ms) is None, "only news can bring room"
+    assert place.admission.next_ms(place.now_ms) is None, "only a change can bring room"
     place.now_ms += 80_000
     place.go_on()
     place.start()
@@ -259,7 +259,7 @@ def test_a_short_pause_gives_the_key_to_who_waits_for_it():
 
 
 def test_feed_items_of_an_ended_pause_take_no_key():
-    """The job may be in its next pause, of which nothing is heard yet: it would come before its time."""
+    """The job may be in its next pause, which is not reported yet: it would come before its time."""
     place = Place()
     place.push("a", "b", keys=["k"])
     place.tell("a", S.DELAYED, place.now_ms - 1)

@@ -283,7 +283,7 @@ def test_any_text_is_a_schedule_or_a_clear_error(text):
     assert next_after(cron, 1_750_000_000_000)
 
 
-def test_a_row_with_a_spoiled_line_is_an_error_of_ours():
+def test_a_row_with_a_malformed_expression_is_an_invalid_schedule():
     with pytest.raises(InvalidSchedule):
         next_after(CronExpression("nonsense * * * *", "UTC"), 0)
     with pytest.raises(InvalidSchedule):

@@ -1,4 +1,4 @@
-"""Which ticks fire: each at most once, by the policy for missed ones, through late looks, failovers and clock jumps."""
+"""Which ticks fire: each at most once, by the policy for missed ones, through late polls, failovers and clock jumps."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def test_nothing_is_due_before_the_tick():
     assert decision.next_ms == START + MINUTE
 
 
-def test_looking_again_searches_no_tick_again(monkeypatch):
+def test_polling_again_searches_no_tick_again(monkeypatch):
     searched = []
     monkeypatch.setattr(cron, "CronSim", lambda line, start: searched.append(line) or CronSim(line, start))
     waiting = row(cron="17 2 * * *", timezone="Europe/Berlin")
@@ -132,8 +132,8 @@ def test_time_zones_hold():
     st.sampled_from(("* * * * *", "*/7 * * * *", "5,6,50 * * * *", "0 */2 * * *")),
     st.lists(st.integers(-200_000, 3_000_000), max_size=25),
 )
-def test_looking_at_any_instants_fires_each_tick_once_and_by_the_policy(policy, window_s, line, waits):
-    """Looks come early, late, and with a clock that goes back; what fires is what the rule says of the looks."""
+def test_polling_at_any_instants_fires_each_tick_once_and_by_the_policy(policy, window_s, line, waits):
+    """Polls come early, late, and with a clock that goes back; what fires is what the rule says of the polls."""
     entry, now, highest = row(policy, window_s, line), START, START
     cron, history = parse(line, "UTC"), []
     for wait in waits:

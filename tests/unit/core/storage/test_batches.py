@@ -40,8 +40,9 @@ HEAD = "018bcfe56800f0123456789abcde"
 FIRST = NewJob(f"{HEAD}0000", "app.work", "q", b"0")
 
 
-def named(place: int, pack: int = 7, hand: int = 3) -> Held:
-    return Held(batches.ref_of(pack, place), f"{HEAD[:-1]}{pack:x}{place:04x}", assignments.token_of(2, hand, place))
+def named(place: int, batch: int = 7, assignment: int = 3) -> Held:
+    return Held(batches.ref_of(batch, place), f"{HEAD[:-1]}{batch:x}{place:04x}",
+                assignments.token_of(2, assignment, place))
 
 
 def taken(place: int, **other: object) -> TakenJob:
@@ -57,7 +58,7 @@ def done(place: int, result: bytes | None = None, **where: int) -> Outcome:
 # Ids ------------------------------------------------------------------------------------------------------------------
 
 
-def test_an_id_that_counts_names_its_pack_and_its_place():
+def test_a_sequential_id_names_its_batch_and_position():
     for place in (0, 1, 255, 256, ids.BATCH_SPAN - 1):
         job_id = ids.id_after(FIRST.id, place)
         assert ids.split_id(job_id) == (f"{HEAD}*", place)
@@ -71,7 +72,7 @@ def test_no_other_id_counts():
         assert (ids.id_after(job_id, 0), ids.ids_from(job_id, 1)) == (job_id, [job_id])
 
 
-def test_ids_count_on_from_any_place():
+def test_ids_count_on_from_any_position():
     for first in (0, 1, 254, 255, 256, 511, 4_000):
         for jobs in (0, 1, 2, 255, 256, 257, ids.BATCH_SPAN - first):
             assert ids.ids_from(f"{HEAD}{first:04x}", jobs) == [f"{HEAD}{first + n:04x}" for n in range(jobs)]
@@ -85,10 +86,10 @@ def test_refs_and_tokens_are_of_one_job_and_in_order():
     assert list(map(assignments.parts_of, tokens)) == [(9, *one) for one in places]
 
 
-# Packs ----------------------------------------------------------------------------------------------------------------
+# Batches --------------------------------------------------------------------------------------------------------------
 
 
-def test_a_job_that_needs_something_of_its_own_shares_no_pack():
+def test_a_job_that_needs_something_of_its_own_shares_no_batch():
     assert batches.batchable(replace(FIRST, delay_s=1.0, expires_s=2.0, priority=3, has_failed_hook=True))
     for own in ({"unique": ""}, {"gate": b""}, {"waits": True}, {"at_most_once": True}, {"name": ids.FLOW_NAME}):
         assert not batches.batchable(replace(FIRST, **own)), own
@@ -102,10 +103,10 @@ def test_jobs_that_are_added_to_a_list_leave_it_that_list():
 
 
 def test_batched_push_is_the_sequence_of_its_jobs():
-    alone, pack = replace(FIRST, id="a"), NewBatch(FIRST, [b"0", b"1", b""])
+    alone, batch = replace(FIRST, id="a"), NewBatch(FIRST, [b"0", b"1", b""])
     each = alone, FIRST, replace(FIRST, id=f"{HEAD}0001", body=b"1"), replace(FIRST, id=f"{HEAD}0002", body=b""), alone
-    jobs = NewJobs([alone, pack, alone])
-    assert (jobs, len(jobs), hash(jobs), pack.each()) == (each, 5, hash(each), list(each[1:4]))
+    jobs = NewJobs([alone, batch, alone])
+    assert (jobs, len(jobs), hash(jobs), batch.each()) == (each, 5, hash(each), list(each[1:4]))
     assert [jobs[at] for at in range(-5, 5)] == [*each, *each]
     assert (jobs[1:4], jobs[::-2], jobs + each[:1], each[:1] + jobs) == (
         each[1:4], each[::-2], (*each, alone), (alone, *each))
@@ -113,7 +114,7 @@ def test_batched_push_is_the_sequence_of_its_jobs():
         with pytest.raises(IndexError):
             jobs[beyond]
     assert batches.ids_in(jobs) == batches.ids_in(each) == [one.id for one in each]
-    assert (batches.parts_in(jobs), batches.firsts_in(jobs)) == ([alone, pack, alone], [alone, FIRST, alone])
+    assert (batches.parts_in(jobs), batches.firsts_in(jobs)) == ([alone, batch, alone], [alone, FIRST, alone])
     assert batches.parts_in(each) == batches.firsts_in(each) == each
     assert not NewJobs([])
 
@@ -182,9 +183,10 @@ def test_the_tokens_of_a_run_are_found_among_few_and_among_many():
 
 
 def test_neighbours_that_completed_are_gathered():
-    ends = [done(5, b"5"), Completed(named(2), 3), done(7), done(1, b"1"), done(8, hand=4), done(9, pack=8, hand=4)]
+    ends = [done(5, b"5"), Completed(named(2), 3), done(7), done(1, b"1"), done(8, assignment=4),
+            done(9, batch=8, assignment=4)]
     assert ranges.gather(ends) == ([(named(1), 5, [b"1", b"", b"", b"", b"5"]), (named(7), 1, ()),
-                                  (named(8, hand=4), 1, ()), (named(9, 8, 4), 1, ())], [])
+                                  (named(8, assignment=4), 1, ()), (named(9, 8, 4), 1, ())], [])
 
 
 def test_range_checks_each_jobs_own_id_and_assignment():
@@ -209,8 +211,8 @@ def test_the_results_of_a_run_fit_into_a_row():
 def test_gathering_loses_no_outcome_and_keeps_the_order_of_a_job_that_is_named_twice():
     rng = random.Random(4)
     for _ in range(500):
-        ends = [rng.choice((Completed(named(place, hand=assignment), rng.randint(1, 4)),
-                            done(place, b"r", hand=assignment), done(place)._replace(kind=OutcomeKind.RETRY)))
+        ends = [rng.choice((Completed(named(place, assignment=assignment), rng.randint(1, 4)),
+                            done(place, b"r", assignment=assignment), done(place)._replace(kind=OutcomeKind.RETRY)))
                 for place, assignment in ((rng.randrange(16), rng.choice((3, 3, 4))) for _ in range(rng.randint(0, 5)))]
         gathered, others = ranges.gather(ends)
         each = outcomes_in(ends)
@@ -219,7 +221,7 @@ def test_gathering_loses_no_outcome_and_keeps_the_order_of_a_job_that_is_named_t
             assert (gathered, others) == ([], each)
 
 
-# Hands ----------------------------------------------------------------------------------------------------------------
+# Assignments ----------------------------------------------------------------------------------------------------------
 
 
 def test_assignment_is_the_sequence_of_its_jobs():
@@ -251,9 +253,9 @@ def test_jobs_that_ran_before_share_no_assignment():
 
 BUGS = [
     (ids, "split_id", "fullmatch", "match", test_no_other_id_counts),
-    (ids, "ids_from", "first & ~0xFF", "first", test_ids_count_on_from_any_place),
+    (ids, "ids_from", "first & ~0xFF", "first", test_ids_count_on_from_any_position),
     (assignments, "token_of", " + position", "", test_refs_and_tokens_are_of_one_job_and_in_order),
-    (batches, "batchable", "job.unique is None", "True", test_a_job_that_needs_something_of_its_own_shares_no_pack),
+    (batches, "batchable", "job.unique is None", "True", test_a_job_that_needs_something_of_its_own_shares_no_batch),
     (batches, "split_pieces", "if first else", "if False else", test_any_run_of_pieces_comes_back),
     (batches, "split_pieces", " or head + ends[-1] > len(data)", "", test_damaged_pieces_are_reported),
     (batches, "without_pieces", " if any(kept) else", " if kept else", test_pieces_that_are_taken_out_leave_no_byte),
