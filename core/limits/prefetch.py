@@ -87,6 +87,13 @@ class KeyPrefetch:
         """Return a key's target number of prefetched jobs."""
         return self._wanted.get(key, 0)
 
+    def ended(self, job_id: str, key: str, most: int, now_ms: int) -> None:
+        """Raise the key's target by one, up to `most`, if the finished run was short; otherwise halve it."""
+        if job_id not in self._since_ms:
+            return
+        wanted, brief = self.wanted(key), now_ms - self._since_ms[job_id] < BRIEF_MS
+        self.want(key, wanted + (wanted < most) if brief else wanted // 2)
+
     def left(self, job_id: str) -> None:
         """Forget a job that is no longer admitted."""
         self.remove(job_id)
@@ -153,12 +160,7 @@ class KeyPrefetch:
             self.want(key, 0)
             return
         most = self._capacity.limit(key).running if self.wanted(key) else self.maximum(key, now_ms)
-        if row.id not in self._since_ms:
-            return
-        if now_ms - self._since_ms[row.id] >= BRIEF_MS:
-            self.want(key, self.wanted(key) // 2)
-        elif state is JobState.COMPLETED and self.wanted(key) < (most or 0):
-            self.want(key, self.wanted(key) + 1)
+        self.ended(row.id, key, most or 0 if state is JobState.COMPLETED else 0, now_ms)
 
 
 # Routing of prefetched jobs to the pools where a holder of their key has no prefetched job yet. The usual plan would
