@@ -20,7 +20,7 @@ CAUGHT_BY = {
     "a_drained_node_is_not_recorded": 11,
     "a_held_range_is_started_again": 17,
     "a_holder_costs_one": 3,
-    "a_job_overtakes_one_that_is_ready": 54,
+    "a_job_overtakes_one_that_is_ready": 76,
     "a_late_dispatch_restarts_a_job": 76,
     "a_leader_never_checks_its_trust": 1,
     "a_queue_with_hours_has_a_dispatch_rule": 2,
