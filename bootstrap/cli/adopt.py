@@ -6,10 +6,14 @@ from typing import Any
 
 import click
 
+from callboard.backends.clock import SystemClock
 from callboard.cli.main import SubGroup
 from callboard.cli.options import EXIT_CODES, client_of, common_options
 from callboard.cli.output import echo_done
+from callboard.config.addresses import mask_url
 from callboard.config.sources import Config
+from callboard.core.messages import AdoptCluster
+from callboard.stores import open_cluster
 
 
 @click.group("cluster", cls=SubGroup, invoke_without_command=True, epilog=EXIT_CODES)
@@ -37,11 +41,6 @@ def adopt(*, yes: bool, as_json: bool, **flags: Any) -> None:
     term is refused. Run this as soon as one node uses the new backend. From then on, the store refuses leaders of the
     old one. Running jobs finish.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in options.client_of
-    from callboard.config.addresses import mask_url  # noqa: PLC0415 - as in options.client_of
-    from callboard.core.messages import AdoptCluster  # noqa: PLC0415 - as in options.client_of
-    from callboard.stores import open_cluster  # noqa: PLC0415 - as in options.client_of
-
     config = Config(flags)
     client = client_of(config)
     url = config.cluster or config.store

@@ -10,9 +10,18 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from callboard.backends.executors.hosts.lifecycle_hooks import SLOT_VARIABLE, start_child, start_node, stop_child
+from callboard.backends.executors.runs.job_runner import describe, is_debugger_exit
+from callboard.backends.executors.stop_signal import NodeStopSignal
+from callboard.backends.job_secrets import hide, keep
+from callboard.cli.app_import import import_jobs
 from callboard.cli.output import hint
+from callboard.config.addresses import NODE_STORE, canonical_url
+from callboard.config.environment_keys import job_secrets
 from callboard.core.errors import UsageError
+from callboard.core.execution.stop_signal import put_up
 from callboard.core.text.printable import printable_lines
+from callboard.testing.event_loops import wait_for
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -39,11 +48,6 @@ def app_of(config: Config, command: str) -> tuple[str, ...]:
 
 def load(config: Config, app: tuple[str, ...]) -> None:
     """Import the app as a node does: its jobs find the node's store, and no secrets. Raises AppImportFailed."""
-    from callboard.backends.job_secrets import hide, keep  # noqa: PLC0415 - only where it is used
-    from callboard.cli.app_import import import_jobs  # noqa: PLC0415 - as above
-    from callboard.config.addresses import NODE_STORE, canonical_url  # noqa: PLC0415 - as above
-    from callboard.config.environment_keys import job_secrets  # noqa: PLC0415 - as above
-
     os.environ[NODE_STORE] = canonical_url(config.store)
     secrets = job_secrets(os.environ, config.get("job_secrets") or ())
     hide(os.environ, secrets)
@@ -54,11 +58,6 @@ def load(config: Config, app: tuple[str, ...]) -> None:
 @contextmanager
 def as_on_a_node(definition: JobDefinition | None, *, trace: bool, as_json: bool) -> Generator[None]:
     """Run the start and stop hooks of a node and a worker process. `as_json` reserves standard output for JSON."""
-    from callboard.backends.executors.hosts.lifecycle_hooks import SLOT_VARIABLE, start_child, start_node, stop_child  # noqa: PLC0415 - as in load
-    from callboard.backends.executors.stop_signal import NodeStopSignal  # noqa: PLC0415 - as in load
-    from callboard.core.execution.stop_signal import put_up  # noqa: PLC0415 - as in load
-    from callboard.testing.event_loops import wait_for  # noqa: PLC0415 - as in load
-
     with ExitStack() as stack:
         if as_json:
             stack.enter_context(redirect_stdout(sys.stderr))
@@ -96,8 +95,6 @@ def _stopping_in(definition: JobDefinition) -> Generator[None]:
 
 def echo_raised(error: BaseException, *, debug: bool) -> int:
     """Print the job's traceback, open the debugger if asked, and return the exit code."""
-    from callboard.backends.executors.runs.job_runner import describe, is_debugger_exit  # noqa: PLC0415 - as in load
-
     if is_debugger_exit(error):
         hint("the debugger was quit, which ended the job")
         return 1

@@ -14,7 +14,9 @@ from callboard.cli.tables import table
 from callboard.config.sources import Config
 from callboard.core.checks import did_you_mean
 from callboard.core.limits.stops import describe_stop
+from callboard.core.messages import StopKey
 from callboard.core.text.printable import printable
+from callboard.reads.key_usage import key_uses
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -50,8 +52,6 @@ def list_keys(*, tenants: bool, as_json: bool, **flags: Any) -> None:
       callboard key list --json
       callboard key list --tenants
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    from callboard.reads.key_usage import key_uses  # noqa: PLC0415 - as in options.client_of
-
     uses = key_uses(client_of(Config(flags)).store)
     whose = uses.waits.tenants or ()
     if as_json:
@@ -113,8 +113,6 @@ def stop(name: str, *, for_s: float | None, until: str | None, reason: str, repl
 
     Without a time it holds until `callboard key start`. With a * at its end, KEY is a key prefix.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    from callboard.reads.key_usage import key_uses  # noqa: PLC0415 - as in options.client_of
-
     if for_s is not None and until is not None:
         raise click.UsageError("--for and --until both say when it starts again: leave one out")
     end = for_s if until is None else _when(until)
@@ -157,8 +155,6 @@ def start(name: str, *, as_json: bool, **flags: Any) -> None:
     \b
       callboard key start stripe
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    from callboard.core.messages import StopKey  # noqa: PLC0415 - as in options.client_of
-
     client = client_of(Config(flags))
     done = client.order(StopKey(name, stopped=False))
     if done.text:

@@ -2,18 +2,39 @@
 
 from __future__ import annotations
 
+import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from callboard.backends.clock import SystemClock
+from callboard.backends.durable.step_history import store_of_jobs
+from callboard.backends.executors.runs.job_runner import Runs, describe
+from callboard.cli import replay_check
 from callboard.cli.foreground import app_of, as_on_a_node, debug_options, echo_raised, load
 from callboard.cli.options import EXIT_CODES, client_of, common_options, setting_options
 from callboard.cli.output import echo_json, hint
 from callboard.cli.selection import check_selection, filter_options, pop_conditions
 from callboard.config.sources import Config
+from callboard.connections import put_between
+from callboard.core.body import decode_body
 from callboard.core.errors import CodecError, NotFound, ResultLost, Unsealed, UsageError
+from callboard.core.execution.error_groups import parts_of
+from callboard.core.execution.large_results import whole
+from callboard.core.execution.outcome import QueueDefaults
+from callboard.core.execution.result import decode_result
+from callboard.core.execution.runs import EndKind
+from callboard.core.lifecycle import LIVE
+from callboard.core.records import JobState
+from callboard.core.registry import registry
+from callboard.core.scheduling import debounce
+from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.text.printable import printable
+from callboard.fakes.read_only_store import Left, unwritten
+from callboard.reads.results import unknown
+from callboard.testing.deploy_check import as_taken, with_open_body
+from callboard.testing.engine import discard_event, execute
 
 if TYPE_CHECKING:
     from callboard.core.definitions.definition import JobDefinition
@@ -47,8 +68,6 @@ def replay(job_id: str | None, *, check: bool, every: bool, debug: bool, trace: 
     does run, as do the app's hooks. A job without steps is not run: only its name and arguments are checked. It groups
     the jobs by cause, and exits with 1 if any would fail.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    import logging  # noqa: PLC0415 - only where it is used
-
     conditions = pop_conditions(flags)
     check_selection(conditions, every=every, has_id=job_id is not None)
     if every and not check:
@@ -62,16 +81,10 @@ def replay(job_id: str | None, *, check: bool, every: bool, debug: bool, trace: 
     log.setLevel(logging.ERROR)
     if job_id is not None and not check:
         return _replay_one(config, app, job_id, debug=debug, trace=trace, as_json=as_json)
-    from callboard.cli import replay_check  # noqa: PLC0415 - as above
-
     return replay_check.check(config, app, conditions if every else {"ids": [job_id]}, as_json=as_json)
 
 
 def _replay_one(config: Config, app: tuple[str, ...], job_id: str, *, debug: bool, trace: bool, as_json: bool) -> int:
-    from callboard.connections import put_between  # noqa: PLC0415 - as in replay
-    from callboard.core.registry import registry  # noqa: PLC0415 - as in replay
-    from callboard.fakes.read_only_store import Left, unwritten  # noqa: PLC0415 - as in replay
-
     left = Left(lambda line: hint(printable(line)))
     with put_between(lambda store: unwritten(store, left)):
         store = client_of(config).store
@@ -82,8 +95,6 @@ def _replay_one(config: Config, app: tuple[str, ...], job_id: str, *, debug: boo
         with as_on_a_node(definition, trace=trace, as_json=as_json):
             result, error, waits = _run(row, definition)
     if as_json:
-        from callboard.backends.executors.runs.job_runner import describe  # noqa: PLC0415 - as above
-
         described = None if error is None else describe(error)
         echo_json({"id": row.id, "name": row.name, "completed": error is None and not waits, "result": result,
                    "error_kind": described and described.kind, "error": described and described.message,
@@ -99,11 +110,6 @@ def _replay_one(config: Config, app: tuple[str, ...], job_id: str, *, debug: boo
 
 def _row(store: JobStore, job_id: str) -> JobRecord:
     """Read a job and verify its arguments. Raises NotFound, or CodecError if they can't be read."""
-    from callboard.core.scheduling import debounce  # noqa: PLC0415 - as in replay
-    from callboard.core.storage.ids import FLOW_NAME  # noqa: PLC0415 - as in replay
-    from callboard.reads.results import unknown  # noqa: PLC0415 - as in replay
-    from callboard.testing.deploy_check import with_open_body  # noqa: PLC0415 - as in replay
-
     row = debounce.find_job(store, job_id)
     if row is None:
         raise unknown(job_id)
@@ -126,9 +132,6 @@ def _row(store: JobStore, job_id: str) -> JobRecord:
 
 def _warn_if_active(row: JobRecord) -> None:
     """Warn if the job is still running or waiting in the store: its work may be done twice."""
-    from callboard.core.lifecycle import LIVE  # noqa: PLC0415 - as in replay
-    from callboard.core.records import JobState  # noqa: PLC0415 - as in replay
-
     if row.state is JobState.RUNNING:
         hint(f"note: node {printable(row.node or '?')} runs this job too, right now")
     elif row.state in LIVE:
@@ -137,18 +140,6 @@ def _warn_if_active(row: JobRecord) -> None:
 
 def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException | None, str]:
     """Run the job. Return its result, its exception, and a description of what it would wait for."""
-    from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in replay
-    from callboard.backends.durable.step_history import store_of_jobs  # noqa: PLC0415 - as in replay
-    from callboard.backends.executors.runs.job_runner import Runs  # noqa: PLC0415 - as in replay
-    from callboard.core.execution.error_groups import parts_of  # noqa: PLC0415 - as in replay
-    from callboard.core.execution.large_results import whole  # noqa: PLC0415 - as in replay
-    from callboard.core.execution.outcome import QueueDefaults  # noqa: PLC0415 - as in replay
-    from callboard.core.execution.result import decode_result  # noqa: PLC0415 - as in replay
-    from callboard.core.execution.runs import EndKind  # noqa: PLC0415 - as in replay
-    from callboard.core.records import JobState  # noqa: PLC0415 - as in replay
-    from callboard.testing.deploy_check import as_taken  # noqa: PLC0415 - as in replay
-    from callboard.testing.engine import discard_event, execute  # noqa: PLC0415 - as in replay
-
     def progress(_token: object, fields: dict[str, Any]) -> None:
         share = "" if fields["fraction"] is None else f"{fields['fraction']:.0%} "
         hint(printable(f"progress: {share}{fields['message']}"))
@@ -166,6 +157,4 @@ def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException 
 
 
 def _pushed(job: NewJob) -> dict[str, Any]:
-    from callboard.core.body import decode_body  # noqa: PLC0415 - as in replay
-
     return {"id": job.id, "name": job.name, "queue": job.queue, "arguments": decode_body(job.body)[0]}

@@ -1,4 +1,4 @@
-"""`callboard replay --check`: its course and its report. It is imported only when it is used."""
+"""`callboard replay --check`: its course and its report."""
 
 from __future__ import annotations
 

@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from callboard.bulk import restart_job
 from callboard.cli.options import EXIT_CODES, client_of, common_options
 from callboard.cli.output import echo_done
 from callboard.cli.selection import bulk_options, check_selection, confirm, plan_dict, pop_conditions, run_on_all
 from callboard.config.sources import Config
 from callboard.core.checks import lookup_id
 from callboard.core.text.printable import printable
+from callboard.pushes.reruns import is_plain_job
 
 if TYPE_CHECKING:
     from callboard.cli.options import F
@@ -88,9 +90,6 @@ def _restart(action: Action, flags: dict[str, Any]) -> int:
 
 def _restart_one(action: Action, job_id: str, step: str | None, fork_id: str | None, flags: dict[str, Any], *,
                  dry_run: bool, yes: bool, as_json: bool) -> None:
-    from callboard.bulk import restart_job  # noqa: PLC0415 - as in options.client_of
-    from callboard.pushes.reruns import is_plain_job  # noqa: PLC0415 - as above
-
     queue = client_of(Config(flags)).queue
     if action == "rerun" and step is not None and not is_plain_job(queue.store, lookup_id(job_id)):
         if dry_run:

@@ -12,9 +12,13 @@ from callboard.cli.output import echo, echo_json, hint, warnings_as_hints
 from callboard.cli.tables import table
 from callboard.config.sources import Config
 from callboard.core.checks import did_you_mean
+from callboard.core.cluster.command_check import check_command
+from callboard.core.messages import SetRetention
 from callboard.core.storage.retention import STORE, RetentionRule, age_text
+from callboard.core.storage.stored_retention import read_settings
 from callboard.core.text.printable import printable, quoted
 from callboard.core.text.typed import age_s
+from callboard.reads.retention import deletions
 
 if TYPE_CHECKING:
     from callboard.client import Client
@@ -78,11 +82,6 @@ def retention(queue: str | None, key: str | None, *, reset: bool, dry_run: bool,
 
 def _deletions(client: Client, queue: str | None, key: str | None, given: dict[str, Any], *, reset: bool) -> list[str]:
     """Validate a change, and return what it deletes."""
-    from callboard.core.cluster.command_check import check_command  # noqa: PLC0415 - as in options.client_of
-    from callboard.core.messages import SetRetention  # noqa: PLC0415 - as above
-    from callboard.core.storage.stored_retention import read_settings  # noqa: PLC0415 - as above
-    from callboard.reads.retention import deletions  # noqa: PLC0415 - as above
-
     settings = read_settings(client.store)
     rule = settings.merged(queue, key, {_FIELDS[name]: value for name, value in given.items()}, reset=reset)
     check_command(SetRetention(queue, key, *rule))
@@ -90,8 +89,6 @@ def _deletions(client: Client, queue: str | None, key: str | None, given: dict[s
 
 
 def _show(client: Client, only: str | None, *, as_json: bool) -> None:
-    from callboard.core.storage.stored_retention import read_settings  # noqa: PLC0415 - as in options.client_of
-
     settings, whole = read_settings(client.store), client.retention()
     queues = {name: client.retention(name) for name in ([only] if only else sorted(settings.queues)) if name != STORE}
     keys = {key: rule.state_s for key, rule in sorted(settings.keys.items())}

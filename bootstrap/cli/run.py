@@ -6,11 +6,17 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from callboard import testing
+from callboard.backends.durable.step_history import jobs_come_from
 from callboard.cli.foreground import app_of, as_on_a_node, debug_options, echo_raised, load
 from callboard.cli.options import EXIT_CODES, common_options, setting_options
 from callboard.cli.output import echo_json, hint
 from callboard.cli.push import json_arguments, pairs
 from callboard.config.sources import Config
+from callboard.core.registry import registry
+from callboard.fakes.current_queue import real_pushes
+from callboard.pushes.job_template import job_of_spec
+from callboard.reads.jobs import shown_result
 
 if TYPE_CHECKING:
     from callboard.reads.jobs import JobView
@@ -36,12 +42,6 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
     No node is needed, and nothing of it is stored. The job runs within the app's hooks, without a time limit, so that
     breakpoint() works. What it pushes goes to the store.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    from callboard import testing  # noqa: PLC0415 - only where it is used
-    from callboard.backends.durable.step_history import jobs_come_from  # noqa: PLC0415 - as above
-    from callboard.core.registry import registry  # noqa: PLC0415 - as above
-    from callboard.fakes.current_queue import real_pushes  # noqa: PLC0415 - as above
-    from callboard.pushes.job_template import job_of_spec  # noqa: PLC0415 - as above
-
     config = Config(flags)
     load(config, app_of(config, f"callboard run {name}"))
     definition, given = registry.get(name), pairs(texts, "--arg")
@@ -55,8 +55,6 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
 
 def _tell(ran: Run, job: JobView, *, debug: bool, as_json: bool) -> int:
     """Print the run's outcome and return the exit code."""
-    from callboard.reads.jobs import shown_result  # noqa: PLC0415 - only where it is used
-
     result = shown_result(job)
     if as_json:
         echo_json({"state": job.state, "result": result, "error_kind": job.error_kind, "error": job.error})

@@ -10,6 +10,7 @@ import click
 
 from callboard.cli.options import EXIT_CODES, client_of, common_options
 from callboard.cli.output import echo_done
+from callboard.client import post_message, send_event
 from callboard.config.sources import Config
 from callboard.core.errors import InvalidArgument
 from callboard.core.text.printable import printable
@@ -37,8 +38,6 @@ def send(job_id: str, name: str, value: str, *, exclusive: bool, reason: str, as
     VALUE is JSON, and true unless given. Only the first event of a name counts, and none after the wait for it has
     timed out. The command fails if the job does not exist or has ended.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    from callboard.client import send_event  # noqa: PLC0415 - as in options.client_of
-
     given = _value(value)
     sent = send_event(client_of(Config(flags)).queue, job_id, name, given, exclusive=exclusive, reason=reason)
     text = f"sent the event {name} to {job_id}" if sent else (
@@ -61,8 +60,6 @@ def post(job_id: str, value: str, *, post_id: str | None, as_json: bool, **flags
 
     VALUE is JSON. The job gets it from job.take. The command fails if the job does not exist or has ended.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    from callboard.client import post_message  # noqa: PLC0415 - as in options.client_of
-
     given = _value(value)
     reader = post_message(client_of(Config(flags)).queue, job_id, given, post_id)
     echo_done(printable(f"posted the message to {reader}"), {"id": reader}, as_json=as_json)
