@@ -390,7 +390,8 @@ def stuck_of(status: Status) -> list[Stuck]:
     unreadable_hours = [Stuck("hours", one.queue, one.ready + one.delayed) for one in status.queues
                         if one.hours and one.hours.unreadable]
     held = [found for one in status.queues for found in held_up(one.queue, one.waits, one.stopped)]
-    return stuck(status.queues, status.unserved, [*unknown, *unreadable_hours, *held])
+    paused = {one.queue: one.ready + one.delayed for one in status.queues if one.paused}
+    return stuck(paused, status.unserved, [*unknown, *unreadable_hours, *held])
 
 
 def blocked_queues(status: Status) -> dict[str, Stuck]:

@@ -36,9 +36,9 @@ from callboard.reads.sleepers import sleeper_of
 from callboard.why import reason_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Awaitable, Callable, Coroutine
 
-    from callboard.api.service import ApiCall
+    from callboard.api.service import ApiCall, T
     from callboard.core.grants import ApiToken
     from callboard.core.records import JobRecord
 
@@ -60,6 +60,19 @@ class _ResultQuery(msgspec.Struct):
 def json_response(body: object, status: int = 200) -> Response:
     """Return a JSON response."""
     return Response(to_json(body), status, media_type="application/json")
+
+
+def _in_thread(handler: Callable[[ApiCall], Response]) -> Callable[[ApiCall], Awaitable[Response]]:
+    """Run a blocking handler in one of the store's threads."""
+    return lambda call: call.service.run(partial(handler, call))
+
+
+def _in_thread_with_body(handler: Callable[[ApiCall, bytes], Response]) -> Callable[[ApiCall], Awaitable[Response]]:
+    """Run a blocking handler in one of the store's threads, once the request's body has arrived."""
+    async def handle(call: ApiCall) -> Response:
+        return await call.service.run(partial(handler, call, await read_body(call.request)))
+
+    return handle
 
 
 def _job(call: ApiCall) -> JobRecord:
@@ -104,20 +117,20 @@ async def status(call: ApiCall) -> Response:
     return json_response(await call.service.run(lambda: jobs.status_of(call.service.client.store, _job(call))))
 
 
-def _query(call: ApiCall) -> dict[str, str]:
-    return single_values(call.request.query_params.multi_items())
-
-
-def _result_query(call: ApiCall) -> _ResultQuery:
+def _validated(value: object, kind: type[T], *, strict: bool = True) -> T:
     try:
-        return msgspec.convert(_query(call), _ResultQuery, strict=False)
+        return msgspec.convert(value, kind, strict=strict)
     except msgspec.ValidationError as error:
         raise invalid(*field_errors("", error)) from error
 
 
+def _query(call: ApiCall, kind: type[T]) -> T:
+    return _validated(single_values(call.request.query_params.multi_items()), kind, strict=False)
+
+
 async def result(call: ApiCall) -> Response:
     """Return the result of the job or of one step, waiting for it if asked to."""
-    query = _result_query(call)
+    query = _query(call, _ResultQuery)
     if query.step is not None and isinstance(call.grant, Link):  # steps hold what a job's end user must not see
         raise Refusal(403, "Forbidden", "the result of a step needs a token: for a link, let the job emit the value")
     return await _awaited(call, "step", query.wait,
@@ -126,7 +139,7 @@ async def result(call: ApiCall) -> Response:
 
 async def published_value(call: ApiCall) -> Response:
     """Return a value that the job has published, waiting for the first if asked to."""
-    wait_s = _result_query(call).wait
+    wait_s = _query(call, _ResultQuery).wait
     if len(call.event) > NAME_MAX or not call.event.isprintable():
         raise invalid(FieldError("name", f"a value's name has 1 to {NAME_MAX} printable characters"))
     return await _awaited(call, "value", wait_s,
@@ -165,12 +178,9 @@ def _result_lost(call: ApiCall) -> Refusal:
     return Refusal(410, "ResultLost", f"the job completed, but this result {cause}")
 
 
-async def send(call: ApiCall) -> Response:
+@_in_thread_with_body
+def send(call: ApiCall, data: bytes) -> Response:
     """Send an event to the job."""
-    return await call.service.run(partial(_deliver, call, await read_body(call.request)))
-
-
-def _deliver(call: ApiCall, data: bytes) -> Response:
     value = event_value(call.request.headers.get("content-type", ""), data)
     if (response := ping_response(call.request, value)) is None:
         return json_response(Sent(_send(call, value)))
@@ -212,12 +222,9 @@ def _ended() -> Refusal:
     return Refusal(410, "JobEnded", "the job has ended, and takes no more answers")
 
 
-async def post(call: ApiCall) -> Response:
+@_in_thread_with_body
+def post(call: ApiCall, data: bytes) -> Response:
     """Add a message to the job's inbox."""
-    return await call.service.run(partial(_post, call, await read_body(call.request)))
-
-
-def _post(call: ApiCall, data: bytes) -> Response:
     job, queue, headers = _job(call), call.service.client.queue, call.request.headers
     if job.list_name == debounce.WAIT_LIST:
         raise Refusal(409, "Conflict", "the job is still being debounced: post the message once it is due")
@@ -242,25 +249,19 @@ async def cancel(call: ApiCall) -> Response:
     return json_response(CurrentState("cancelled") if at_once else await current_state(call), 202)
 
 
-async def why(call: ApiCall) -> Response:
+@_in_thread
+def why(call: ApiCall) -> Response:
     """Return the reason for the job's state."""
-    job = await call.service.run(partial(_job, call))
-    reason = await call.service.run(partial(reason_of, call.service.client, job))
-    return json_response(Why(job.state.name.lower(), *reason))
+    job = _job(call)
+    return json_response(Why(job.state.name.lower(), *reason_of(call.service.client, job)))
 
 
-async def list_approvals(call: ApiCall) -> Response:
+@_in_thread
+def list_approvals(call: ApiCall) -> Response:
     """Return a page of the open approvals that the token covers."""
-    try:
-        first = msgspec.convert(_query(call), _PageQuery, strict=False).first
-    except msgspec.ValidationError as error:
-        raise invalid(*field_errors("", error)) from error
-
-    def read() -> Response:
-        found, after = read_page(call.service.client.store, cast("ApiToken", call.grant).tenant, first)
-        return json_response(approvals.as_page(approvals.visible(call.grant, found), after))
-
-    return await call.service.run(read)
+    first = _query(call, _PageQuery).first
+    found, after = read_page(call.service.client.store, cast("ApiToken", call.grant).tenant, first)
+    return json_response(approvals.as_page(approvals.visible(call.grant, found), after))
 
 
 async def job_approvals(call: ApiCall) -> Response:
@@ -268,16 +269,10 @@ async def job_approvals(call: ApiCall) -> Response:
     return await call.service.run(lambda: json_response(approvals.as_page(approvals.of_job(call))))
 
 
-async def decide(call: ApiCall) -> Response:
+@_in_thread_with_body
+def decide(call: ApiCall, data: bytes) -> Response:
     """Answer an open approval, with a reason."""
-    return await call.service.run(partial(_decide, call, await read_body(call.request)))
-
-
-def _decide(call: ApiCall, data: bytes) -> Response:
-    try:
-        body = msgspec.convert(parse_json(data), Decision)
-    except msgspec.ValidationError as error:
-        raise invalid(*field_errors("", error)) from error
+    body = _validated(parse_json(data), Decision)
     named = [one for one in approvals.of_job(call) if one.name == call.event]
     if len(chosen := [one for one in named if one.job_id == call.job_id] or named) > 1:
         raise Refusal(409, "Conflict", "several jobs ask under this name: answer each under its own id")
@@ -285,12 +280,9 @@ def _decide(call: ApiCall, data: bytes) -> Response:
                                   for one in chosen)))
 
 
-async def ask(call: ApiCall) -> Response:
+@_in_thread
+def ask(call: ApiCall) -> Response:
     """Show a link's question. This writes nothing, since mail scanners fetch links."""
-    return await call.service.run(partial(_ask, call))
-
-
-def _ask(call: ApiCall) -> Response:
     store, job = call.service.client.store, _job(call)
     flow = flow_of(job.id)
     if store.job_states([flow]).get(flow) not in (None, *LIVE):
@@ -322,13 +314,10 @@ def _is_awaited(call: ApiCall, job: JobRecord) -> bool:
             and not children_of(store, job.id, 1))
 
 
-async def answer(call: ApiCall) -> Response:
+@_in_thread_with_body
+def answer(call: ApiCall, data: bytes) -> Response:
     """Send the answer of a link's form as true or false."""
-    return await call.service.run(partial(_answer, call, (await read_body(call.request))[:_FORM_MAX_BYTES]))
-
-
-def _answer(call: ApiCall, data: bytes) -> Response:
-    fields = parse_qs(data.decode(errors="replace"))
+    fields = parse_qs(data[:_FORM_MAX_BYTES].decode(errors="replace"))
     word, key, reason = ("".join(fields.get(name, ())).replace("\r\n", "\n")
                          for name in ("answer", "approval", "reason"))
     if not (key or call.event):

@@ -7,8 +7,8 @@ from typing import Any
 import click
 
 from callboard.backends.clock import SystemClock
-from callboard.cli.main import SubGroup
-from callboard.cli.options import EXIT_CODES, client_of, common_options
+from callboard.cli.main import HelpGroup
+from callboard.cli.options import EXIT_CODES, client_of, common_options, yes_option
 from callboard.cli.output import echo_done
 from callboard.config.addresses import mask_url
 from callboard.config.sources import Config
@@ -16,20 +16,17 @@ from callboard.core.messages import AdoptCluster
 from callboard.stores import open_cluster
 
 
-@click.group("cluster", cls=SubGroup, invoke_without_command=True, epilog=EXIT_CODES)
-@click.pass_context
-def cluster(ctx: click.Context) -> None:
+@click.group("cluster", cls=HelpGroup, invoke_without_command=True, epilog=EXIT_CODES)
+def cluster() -> None:
     """Change the cluster backend that elects a store's leader.
 
     \b
       callboard cluster adopt --cluster redis://...
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    if ctx.invoked_subcommand is None:
-        click.echo(ctx.get_help())
 
 
 @cluster.command("adopt", epilog=EXIT_CODES)
-@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@yes_option
 @common_options
 def adopt(*, yes: bool, as_json: bool, **flags: Any) -> None:
     """Switch the store to the cluster backend that the settings name.

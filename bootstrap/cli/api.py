@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import logging
-import signal
 import sys
-import threading
 from typing import Any
 
 import click
 
 from callboard.backends.extras import importing_extra
-from callboard.backends.system import WAIT_MAX_S, known, raise_file_limit
+from callboard.backends.system import WAIT_MAX_S, raise_file_limit
 from callboard.cli.app_import import import_jobs
 from callboard.cli.main import SubGroup
-from callboard.cli.options import EXIT_CODES, Seconds, client_of, common_options, setting_options, store_options
+from callboard.cli.options import (
+    EXIT_CODES,
+    Seconds,
+    client_of,
+    common_options,
+    setting_options,
+    stop_event,
+    store_options,
+)
 from callboard.cli.output import echo, echo_done, hint
 from callboard.config.api_tokens import api_keys, make_token, now_ms
 from callboard.config.sources import Config
@@ -62,9 +68,7 @@ def _serve(config: Config) -> None:
     client.store.store_now_ms()  # a wrong address fails the start, not the first request
     raise_file_limit()  # each stream has a socket, and the usual limit is 1,024
     server = WebServer(app, config.get("api_address") or "127.0.0.1:8766")
-    done = threading.Event()
-    stops = known(signal, "SIGTERM", "SIGINT", "SIGHUP").values()
-    before = {number: signal.signal(number, lambda *_: done.set()) for number in stops}
+    done = click.get_current_context().with_resource(stop_event("SIGTERM", "SIGINT", "SIGHUP"))
     server.start()
     try:
         echo(f"callboard api: {server.url}")
@@ -77,8 +81,6 @@ def _serve(config: Config) -> None:
         app.close()
         server.stop()
         app.close()  # requests may have come meanwhile
-        for number, handler in before.items():
-            signal.signal(number, handler)
 
 
 @api.command("token", epilog=EXIT_CODES)

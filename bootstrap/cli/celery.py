@@ -10,10 +10,10 @@ import click
 from callboard.cli.celery_switch import export_tasks, import_tasks
 from callboard.cli.main import SubGroup
 from callboard.cli.options import EXIT_CODES, json_option
-from callboard.cli.output import count, echo, echo_json, hint
+from callboard.cli.output import echo, echo_json, hint
 from callboard.cli.tables import room, wrapped
 from callboard.core.errors import NotFound
-from callboard.core.text.printable import printable
+from callboard.core.text.printable import count, printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

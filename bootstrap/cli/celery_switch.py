@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 import os
-import signal
-import threading
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from callboard.backends.extras import not_installed
-from callboard.cli.options import EXIT_CODES, client_of, json_option, setting_options
-from callboard.cli.output import count, echo_done, hint, progress
+from callboard.cli.options import EXIT_CODES, client_of, json_option, setting_options, stop_event
+from callboard.cli.output import echo_done, hint, progress
 from callboard.config.addresses import mask_url
 from callboard.config.sources import Config
 from callboard.core.errors import InvalidArgument, QueueError, Unavailable, in_words
-from callboard.core.text.printable import printable
+from callboard.core.text.printable import count, printable
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping, Sequence
@@ -123,12 +121,9 @@ def _opened(flags: Mapping[str, Any], broker: str) -> Generator[tuple[Any, Any, 
 
 def _carry_out(transfer: Transfer, more: Mapping[str, object], *, as_json: bool) -> int:
     """Run a transfer and report it. SIGINT and SIGTERM stop it between two tasks."""
-    stopping = threading.Event()
-    with ExitStack() as stack:
-        for number in (signal.SIGINT, signal.SIGTERM):
-            stack.callback(signal.signal, number, signal.signal(number, lambda *_: stopping.set()))
-        advance = stack.enter_context(progress("Moving", transfer.total))
-        for _ in stack.enter_context(closing(transfer.run())):
+    with (stop_event("SIGINT", "SIGTERM") as stopping, progress("Moving", transfer.total) as advance,
+          closing(transfer.run()) as moves):
+        for _ in moves:
             advance(1)
             if stopping.is_set():
                 hint("Interrupted. Run this again to move the rest.")

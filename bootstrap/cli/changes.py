@@ -7,10 +7,10 @@ from typing import Any
 import click
 
 from callboard.cli.options import EXIT_CODES, Seconds, client_of, common_options
-from callboard.cli.output import count, echo, echo_json, hint, instant, moment
+from callboard.cli.output import echo, echo_json, hint, instant, moment
 from callboard.config.sources import Config
 from callboard.core.monitoring.changes import KEPT_MS, Changed, read_changes, was_of, words_of
-from callboard.core.text.printable import span
+from callboard.core.text.printable import count, span
 
 
 @click.command("changes", epilog=EXIT_CODES)

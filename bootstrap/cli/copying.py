@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from callboard.backends.clock import SystemClock
-from callboard.cli.options import EXIT_CODES, client_of, json_option, setting_options
+from callboard.cli.options import EXIT_CODES, client_of, json_option, setting_options, yes_option
 from callboard.cli.output import echo_done, hint, progress
 from callboard.config.addresses import canonical_url, has_secret, location_of, mask_url
 from callboard.config.environment_keys import TARGET_ADDRESS, address_of_environment
@@ -72,7 +72,7 @@ def copy(target_url: str | None, *, as_json: bool, **flags: Any) -> None:
 
 
 @click.command("adopt-files", epilog=EXIT_CODES)
-@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@yes_option
 @setting_options("store")
 @json_option
 def adopt_files(*, yes: bool, as_json: bool, **flags: Any) -> None:

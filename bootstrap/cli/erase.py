@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from callboard.cli.options import EXIT_CODES, client_of, json_option, store_options
-from callboard.cli.output import count, echo_done, hint
+from callboard.cli.options import EXIT_CODES, client_of, common_options, yes_option
+from callboard.cli.output import echo_done, hint
 from callboard.config.sources import Config
 from callboard.core.errors import UsageError
-from callboard.core.text.printable import printable
+from callboard.core.text.printable import count, printable
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -34,9 +34,8 @@ _ENDED = {"completed", "failed", "cancelled"}
 @click.option("--timeout", type=float, default=30.0, show_default=True, metavar="SECONDS",
               help="How long to wait for running jobs to stop.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be removed.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@store_options
-@json_option
+@yes_option
+@common_options
 def erase(*, dry_run: bool, yes: bool, as_json: bool, **flags: Any) -> int:
     """Delete all data of one customer. It shows what that is, and asks first.
 

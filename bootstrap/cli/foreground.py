@@ -6,7 +6,7 @@ import inspect
 import os
 import sys
 from contextlib import ExitStack, contextmanager, redirect_stdout
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 
@@ -24,12 +24,11 @@ from callboard.core.text.printable import printable_lines
 from callboard.testing.event_loops import wait_for
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Generator
 
+    from callboard.cli.options import F
     from callboard.config.sources import Config
     from callboard.core.definitions.definition import JobDefinition
-
-F = TypeVar("F", bound="Callable[..., Any]")
 
 
 def debug_options(function: F) -> F:

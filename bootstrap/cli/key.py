@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from callboard.cli.main import SubGroup
+from callboard.cli.main import HelpGroup
 from callboard.cli.options import EXIT_CODES, Seconds, client_of, common_options
-from callboard.cli.output import ago, count, echo, echo_done, echo_json, hint, instant
+from callboard.cli.output import ago, echo, echo_done, echo_json, hint, instant
 from callboard.cli.tables import table
 from callboard.config.sources import Config
 from callboard.core.checks import did_you_mean
 from callboard.core.limits.stops import describe_stop
 from callboard.core.messages import StopKey
-from callboard.core.text.printable import printable
+from callboard.core.text.printable import count, printable
 from callboard.reads.key_usage import key_uses
 
 if TYPE_CHECKING:
@@ -26,9 +26,8 @@ if TYPE_CHECKING:
     from callboard.reads.key_usage import KeyView
 
 
-@click.group("key", cls=SubGroup, invoke_without_command=True, epilog=EXIT_CODES)
-@click.pass_context
-def key(ctx: click.Context) -> None:
+@click.group("key", cls=HelpGroup, invoke_without_command=True, epilog=EXIT_CODES)
+def key() -> None:
     """List limit keys and their backlogs; stop or start a key in all queues.
 
     \b
@@ -38,8 +37,6 @@ def key(ctx: click.Context) -> None:
 
     A job gets a key with limit=KEY. `callboard limit --key` sets how many of them run.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    if ctx.invoked_subcommand is None:
-        click.echo(ctx.get_help())
 
 
 @key.command("list", epilog=EXIT_CODES)

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.cli.foreground import as_on_a_node, load
 from callboard.cli.options import client_of
-from callboard.cli.output import count, echo, echo_json, progress
+from callboard.cli.output import echo, echo_json, progress
 from callboard.connections import put_between
 from callboard.core.durable.restarts import job_of
 from callboard.core.errors import UsageError
 from callboard.core.monitoring.job_filter import filter_of
 from callboard.core.storage.ids import FLOW_NAME
-from callboard.core.text.printable import first_names, printable
+from callboard.core.text.printable import count, first_names, printable
 from callboard.fakes.read_only_store import Left, unwritten
 from callboard.testing.deploy_check import FATAL, DeployCheck, jobs_to_check
 

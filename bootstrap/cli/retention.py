@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from callboard.cli.options import EXIT_CODES, client_of, json_option, store_options
+from callboard.cli.options import EXIT_CODES, client_of, common_options, yes_option
 from callboard.cli.output import echo, echo_json, hint, warnings_as_hints
 from callboard.cli.tables import table
 from callboard.config.sources import Config
@@ -45,9 +45,8 @@ def _age_s(text: str) -> float:
 @click.option("--key", metavar="KEY", help="Apply --state only to this serial key, or to a prefix such as 'cart:*'.")
 @click.option("--reset", is_flag=True, help="Return the values that are not given to their defaults.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be deleted.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-@store_options
-@json_option
+@yes_option
+@common_options
 def retention(queue: str | None, key: str | None, *, reset: bool, dry_run: bool, yes: bool, as_json: bool,
               **flags: Any) -> None:
     """Show or set how long ended jobs are kept. It applies to the store, one queue, or entity states.

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from callboard.cli.options import client_of
-from callboard.cli.output import count, echo, echo_done, hint, progress
+from callboard.cli.options import client_of, yes_option
+from callboard.cli.output import echo, echo_done, hint, progress
 from callboard.config.sources import Config
-from callboard.core.text.printable import first_names, printable
+from callboard.core.text.printable import count, first_names, printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -48,7 +48,7 @@ def bulk_options(function: F) -> F:
     """Add --dry-run, --yes, and --all with its conditions."""
     function = click.option("--all", "every", is_flag=True,
                             help="All jobs that meet the conditions below.")(filter_options(function))
-    function = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")(function)
+    function = yes_option(function)
     return click.option("--dry-run", is_flag=True, help="Only show what would happen.")(function)
 
 

@@ -7,9 +7,9 @@ from typing import Any
 
 import click
 
-from callboard.cli.main import SubGroup
+from callboard.cli.main import HelpGroup
 from callboard.cli.options import EXIT_CODES, client_of, common_options
-from callboard.cli.output import count, echo_done, echo_json, hint
+from callboard.cli.output import echo_done, echo_json, hint
 from callboard.cli.tables import table
 from callboard.config.environment_keys import PAYLOAD, secret_of_environment
 from callboard.config.sources import Config
@@ -18,13 +18,12 @@ from callboard.core.durable import inbox
 from callboard.core.durable import state as states
 from callboard.core.errors import CodecError, InvalidArgument, NotFound, QueueError
 from callboard.core.monitoring.changes import Changed, record
-from callboard.core.text.printable import printable
+from callboard.core.text.printable import count, printable
 from callboard.reads.jobs import shown_value
 
 
-@click.group("state", cls=SubGroup, invoke_without_command=True, epilog=EXIT_CODES)
-@click.pass_context
-def state(ctx: click.Context) -> None:
+@click.group("state", cls=HelpGroup, invoke_without_command=True, epilog=EXIT_CODES)
+def state() -> None:
     """Show, list, forget and re-encrypt the states of serial keys.
 
     \b
@@ -33,8 +32,6 @@ def state(ctx: click.Context) -> None:
 
     Jobs with serial=KEY share that key's job.state. It outlives them.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    if ctx.invoked_subcommand is None:
-        click.echo(ctx.get_help())
 
 
 def _no_state(key: str) -> NotFound:

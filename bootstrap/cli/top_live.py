@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from prompt_toolkit.application import Application
@@ -14,13 +15,14 @@ from prompt_toolkit.styles import Style
 
 from callboard.core.errors import QueueError
 from callboard.core.execution.runs import SLOTS_MAX
-from callboard.core.messages import RetryAllFailed
+from callboard.core.messages import Done, Message, RetryAllFailed, Scale, SetPaused
 from callboard.core.monitoring.attention import most_telling
 from callboard.core.monitoring.forecast import RECENT_MINUTES
+from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.text.printable import fitted, printable
 from callboard.status import blocked_queues, stuck_of
 from callboard.web.snapshot import Kept, read_snapshot
-from callboard.web.upcoming import MINUTE_MS, details, outlook, under, waiting_text
+from callboard.web.upcoming import details, outlook, rate_text, under, waiting_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -37,7 +39,6 @@ Text = list[tuple[str, str]]
 """Pairs of a style's class and a text, as prompt_toolkit takes them."""
 KEYS: Final = "p pause or resume   + - slots   r retry failed ones   q quit"
 _BLOCKS: Final = " ▁▂▃▄▅▆▇█"
-_RATE_MINUTES: Final = 5
 _NAME: Final = 14
 _NUMBERS: Final = (9, 7, 9, 5)
 _NEXT: Final = 16
@@ -72,12 +73,8 @@ def screen(snapshot: Snapshot, place: Place, message: str) -> Text:
     held = blocked_queues(snapshot.status)
     lines = [_row(snapshot, queue, held.get(queue.queue), place) for queue in _window(snapshot, place.chosen, room)]
     title = _line("QUEUE", "WAITING", "LONGEST", "RUNNING", "A MIN", "MINUTES", "NEXT", place.columns)
-    text: Text = [*head, ("", "\n"), ("class:dim", f"{title}\n")]
-    for style, line in lines:
-        text.append((style, f"{line}\n"))
-    text += [("", "\n" * max(1, room - len(lines) + 1)), ("class:said" if message else "class:dim",
-                                                          fitted(printable(message) or KEYS, place.columns))]
-    return text
+    footer = "class:said" if message else "class:dim", fitted(printable(message) or KEYS, place.columns)
+    return [*head, ("", "\n"), ("class:dim", f"{title}\n"), *lines, ("", "\n" * max(1, room - len(lines) + 1)), footer]
 
 
 def _problems(snapshot: Snapshot, room: int) -> list[str]:
@@ -101,15 +98,14 @@ def _window(snapshot: Snapshot, chosen: str, room: int) -> Sequence[QueueView]:
 
 def _row(snapshot: Snapshot, queue: QueueView, held: Stuck | None, place: Place) -> tuple[str, str]:
     line = snapshot.history.queue(queue.queue)
-    rate = round(sum(line.completed[-_RATE_MINUTES:]) / _RATE_MINUTES)
     coming = outlook(snapshot, queue, held, lambda minutes: _at(snapshot, minutes)) or "; ".join(queue.apart) or (
         f"{queue.timed:,} delayed" if queue.timed else "")
     if queue.failed:
         coming = f"{coming}, {queue.failed:,} failed".removeprefix(", ")
     text = _line(printable(queue.queue), waiting_text(queue), snapshot.age(queue.waits.since_ms),
-                 queue.busy if queue.slots else "", f"{rate:,}" if rate else "", _chart(line.completed, place.columns),
+                 queue.busy if queue.slots else "", rate_text(line.completed), _chart(line.completed, place.columns),
                  printable(coming), place.columns)
-    return ("class:chosen" if queue.queue == place.chosen else "class:want" if held else ""), text
+    return ("class:chosen" if queue.queue == place.chosen else "class:want" if held else ""), f"{text}\n"
 
 
 def _line(name: str, ready: str, wait: str, running: str, rate: str, chart: str, coming: str, columns: int) -> str:
@@ -148,10 +144,10 @@ class Top:
         self._client = client
         self._every_s = every_s
         self._kept = Kept()
-        self._snapshot: Snapshot | None = None
+        self._snapshot: Snapshot  # `run` reads it before the screen starts
         self._chosen = ""
         self._message = ""
-        self._asked: Callable[[], str] | None = None
+        self._asked: Callable[[], None] | None = None
         self._wake = threading.Event()
         self._over = False
         control = FormattedTextControl(self._draw)
@@ -188,13 +184,7 @@ class Top:
 
     def _draw(self) -> StyleAndTextTuples:
         size = self._app.output.get_size()
-        if self._snapshot is None:
-            return [("", "")]
         return [*screen(self._snapshot, Place(size.columns, size.rows, self._chosen), self._message)]
-
-    @property
-    def _queue(self) -> QueueView | None:
-        return None if self._snapshot is None else self._snapshot.queue(self._chosen)
 
     def _keys(self) -> KeyBindings:
         keys = KeyBindings()
@@ -210,10 +200,10 @@ class Top:
             asked, self._asked, self._message = self._asked, None, ""
             if asked is not None:
                 if key in {"y", "Y"}:
-                    self._order(asked)
+                    asked()
             elif key in moves:
                 self._move(moves[key])
-            elif key in commands and (queue := self._queue) is not None:
+            elif key in commands and (queue := self._snapshot.queue(self._chosen)) is not None:
                 commands[key](queue)
 
         for key in ("up", "down"):
@@ -227,30 +217,22 @@ class Top:
         return keys
 
     def _move(self, by: int) -> None:
-        names = [] if self._snapshot is None else names_of(self._snapshot)
+        names = names_of(self._snapshot)
         if names:
             self._chosen = names[min(max(names.index(self._chosen) + by, 0), len(names) - 1)]
 
     def _pause(self, queue: QueueView) -> None:
-        def order() -> str:
-            (self._client.resume if queue.paused else self._client.pause)(queue.queue)
-            return f"{queue.queue} {'goes on' if queue.paused else 'is paused'}"
-
-        self._order(order)
+        self._order(SetPaused(queue.queue, paused=not queue.paused),
+                    lambda _: f"{queue.queue} {'goes on' if queue.paused else 'is paused'}")
 
     def _scale(self, queue: QueueView, by: int) -> None:
-        nodes = () if self._snapshot is None else self._snapshot.status.nodes
-        slots = [pool.slots for node in nodes for pool in node.pools if queue.queue in pool.queues]
+        slots = [pool.slots for node in self._snapshot.status.nodes for pool in node.pools
+                 if queue.queue in pool.queues]
         if not slots:
             self._message = f"no node serves {queue.queue}"
             return
         wanted = min(max(max(slots) + by, 0), SLOTS_MAX)
-
-        def order() -> str:
-            self._client.scale(queue.queue, wanted)
-            return f"{queue.queue}: {wanted:,} slots on each node"
-
-        self._order(order)
+        self._order(Scale(queue.queue, wanted), lambda _: f"{queue.queue}: {wanted:,} slots on each node")
 
     def _retry(self, queue: QueueView) -> None:
         """Ask to retry the failed jobs shown. Jobs that fail after that are not included."""
@@ -258,19 +240,15 @@ class Top:
             self._message = f"{queue.queue} has no failed jobs"
             return
 
-        asked = RetryAllFailed(queue.queue, None if self._snapshot is None else self._snapshot.now_ms)
-
-        def order() -> str:
-            return f"{self._client.order(asked).count:,} jobs of {queue.queue} run again"
-
-        self._asked = order
+        asked = RetryAllFailed(queue.queue, self._snapshot.now_ms)
+        self._asked = partial(self._order, asked, lambda done: f"{done.count:,} jobs of {queue.queue} run again")
         self._message = f"Retry {queue.failed:,} failed jobs of {queue.queue}? y/n"
 
-    def _order(self, give: Callable[[], str]) -> None:
+    def _order(self, command: Message, describe: Callable[[Done], str]) -> None:
         """Run an admin command on another thread, since it may block on the store."""
         def carry_out() -> None:
             try:
-                self._message = give()
+                self._message = describe(self._client.order(command))
             except QueueError as error:
                 self._message = error.message
             self._wake.set()

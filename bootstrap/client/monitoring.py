@@ -37,10 +37,6 @@ if TYPE_CHECKING:
     from callboard.core.records import SessionView
 
 
-def _ignore(_node: str, _why: str) -> None:
-    pass
-
-
 class ClientMonitoring(ClientNodes):
     """Status and log events."""
 
@@ -137,7 +133,7 @@ class ClientMonitoring(ClientNodes):
         sessions = self.live()
         if not sessions:
             raise Unavailable(f"no node of {mask_url(self.url)} runs; events are read from the nodes themselves")
-        tell = missing or _ignore
+        tell = missing or (lambda _node, _why: None)
         if follow:
             return iter(event_stream.Following(self.live, wanted, self._event_source, tell))
         return iter(event_stream.kept(sessions, wanted, self._event_source, tell))

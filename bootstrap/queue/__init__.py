@@ -12,7 +12,7 @@ from callboard.core.monitoring.health import (
     QueueHealth,
     QueueStats,
     Thresholds,
-    health_of,
+    judge,
     stats_of,
 )
 from callboard.failed import FailedList
@@ -130,7 +130,8 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
         """
         from callboard.core.monitoring.store_health import read_health  # noqa: PLC0415 - producers don't need it
 
-        return health_of(self.stats(), thresholds or DEFAULT_THRESHOLDS, tuple(read_health(self.store).warnings()))
+        stats, warnings = self.stats(), tuple(read_health(self.store).warnings())
+        return QueueHealth(judge(stats, thresholds or DEFAULT_THRESHOLDS, stuck=bool(warnings)), stats, warnings)
 
     def close(self) -> None:
         """Close the store's connections, also for other queues on it; `connect` makes new ones."""

@@ -96,14 +96,11 @@ class QueueViews(QueueBase):
             >>> job.state, job.arguments
             ('ready', {'order_id': 17})
         """
+        from callboard.core.scheduling.debounce import find_job  # noqa: PLC0415 - keeps a producer's import fast
         from callboard.reads.jobs import views_of  # noqa: PLC0415 - keeps a producer's import fast
 
-        record = self.store.job(lookup_id(job_id))
-        if record is None:
-            from callboard.core.scheduling.debounce import record_of  # noqa: PLC0415 - as above
-
-            if (record := record_of(self.store, job_id, self.store.job)) is None:
-                raise unknown(job_id)
+        if (record := find_job(self.store, lookup_id(job_id))) is None:
+            raise unknown(job_id)
         return views_of(self.store, [record])[0]
 
     async def ajob(self, job_id: str) -> JobView:

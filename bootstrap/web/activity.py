@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.monitoring.throughput import Series
+    from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
     from callboard.web.page_context import PageContext
 
@@ -40,19 +41,15 @@ class Chart(NamedTuple):
     columns: Sequence[Column]
 
 
-def ended_jobs(context: PageContext, limit: int = LATEST_MAX) -> list[JobRecord]:
+def ended_jobs(store: JobStore, limit: int = LATEST_MAX) -> list[JobRecord]:
     """Return up to `limit` completed jobs and as many failed ones, the latest first."""
-    def read() -> list[JobRecord]:
-        jobs = [job for state in (JobState.COMPLETED, JobState.FAILED)
-                for job in context.client.store.in_order(state, None, limit).jobs]
-        return sorted(jobs, key=lambda job: -(job.finished_ms or 0))
-
-    return context.reads.get(("ended", limit), read)
+    jobs = [job for state in (JobState.COMPLETED, JobState.FAILED) for job in store.in_order(state, None, limit).jobs]
+    return sorted(jobs, key=lambda job: -(job.finished_ms or 0))
 
 
 def activity(context: PageContext) -> dict[str, Any]:
     """Return the template's variables."""
-    queues, latest = context.now.status.queues, ended_jobs(context)[:LATEST_MAX]
+    queues, latest = context.now.status.queues, context.read(ended_jobs)[:LATEST_MAX]
     series = _series(context, sum(one.completed + one.failed for one in queues), latest)
     return {"is_new": not any(one.completed or one.failed or one.cancelled or one.ready or one.running or one.delayed
                               for one in queues),
@@ -72,7 +69,7 @@ def _series(context: PageContext, ended: int, latest: Sequence[JobRecord]) -> Se
     if cached is None or cached[0] != version:  # the jobs are read with their arguments, so not at each refresh
         cached = context.kept.few_jobs = version, series_of_jobs([
             JobEnd(job.finished_ms or 0, job.state is JobState.FAILED, _wait_s(job))
-            for job in ended_jobs(context, FEW_JOBS) if not is_flow(job)])
+            for job in context.read(ended_jobs, FEW_JOBS) if not is_flow(job)])
     return cached[1]
 
 
@@ -83,13 +80,13 @@ def _wait_s(job: JobRecord) -> float | None:
 
 def _remark(context: PageContext, job: JobRecord) -> str:
     outcome = f"failed: {read_error(job.error).kind}" if job.state is JobState.FAILED else "completed"
-    return f"{outcome}, {context.times.day(job.finished_ms or 0, context.now.now_ms)}"
+    return f"{outcome}, {context.when(job.finished_ms or 0)}"
 
 
 def _time(context: PageContext, series: Series, position: float) -> str:
     at_ms = series.first_ms + round(position * series.step_ms)
     seconds = context.times.at(at_ms, ":%S") if series.step_ms < MINUTE_MS else ""
-    return context.times.day(at_ms, context.now.now_ms) + seconds
+    return context.when(at_ms) + seconds
 
 
 def _times(context: PageContext, series: Series) -> list[str]:

@@ -282,7 +282,11 @@ class Site:
         if person is None:
             page = "jobs" if path in KINDS else path  # a download would leave the sign-in page on screen
             return self._unauthenticated(request, asked_for(page, request.query_params))
-        return await run_in_threadpool(answer, path, request, self._context(request, person))
+        context = self._context(request, person)
+        try:
+            return await run_in_threadpool(answer, path, request, context)
+        except QueueError as error:
+            return await run_in_threadpool(self._failed, context, error)
 
     def _answer(self, path: str, request: Request, context: PageContext) -> Response:
         """Return the page, or 304 if the browser's copy is current."""
@@ -292,8 +296,6 @@ class Site:
             body = context.reads.get(key, lambda: self._draw(path, context))
         except ElsewhereError as elsewhere:
             return RedirectResponse(str(elsewhere), 303)
-        except QueueError as error:
-            return self._failed(context, error)
         mark = hashlib.sha256(body).hexdigest()[:32]
         headers = {"ETag": f'"{mark}"', "Cache-Control": "private, no-cache"}
         # Compressing proxies change the ETag: nginx to W/"mark", Apache and Caddy to "mark-gzip".
@@ -303,20 +305,12 @@ class Site:
 
     def _export(self, kind: str, _: Request, context: PageContext) -> Response:
         """Return the matching jobs as a download."""
-        try:
-            parts = export(context, kind)
-        except QueueError as error:
-            return self._failed(context, error)
-        return StreamingResponse(parts, media_type=KINDS[kind], headers={
+        return StreamingResponse(export(context, kind), media_type=KINDS[kind], headers={
             "Content-Disposition": f'attachment; filename="jobs.{kind}"', "Cache-Control": "no-store"})
 
     def _confirm(self, path: str, _: Request, context: PageContext) -> Response:
         """Return the preview of a fork or rerun. It is neither cached nor refreshed: its form has the fork's id."""
-        try:
-            body = self._render(f"{path}.html", context, **restarts.page(context))
-        except QueueError as error:
-            return self._failed(context, error)
-        return Response(body, media_type="text/html", headers={"Cache-Control": "no-store"})
+        return _uncached(self._render(f"{path}.html", context, **restarts.page(context)))
 
     def _draw(self, path: str, context: PageContext) -> bytes:
         title, template, page = PAGES[path]
@@ -336,15 +330,14 @@ class Site:
         status = next((code for kind, code in _STATUS.items() if isinstance(error, kind)), 409)
         may_have_key = isinstance(error, Conflict) and not isinstance(error, RestartRefused)
         text = _CONFLICT if may_have_key and not context.person.sees else error.message
-        body = self._render("failed.html", context, title="Not done", text=text)
-        return Response(body, status, media_type="text/html", headers={"Cache-Control": "no-store"})
+        return _uncached(self._render("failed.html", context, title="Not done", text=text), status)
 
     async def _ask_name(self, request: Request, place: str | None = None) -> Response:
         """Show the sign-in form. After a wrong password, `place` is the page that the user asked for."""
         wrong, query = place is not None, request.query_params
         body = self._render("signin.html", self._context(request, ANYBODY), title="Sign in", wrong=wrong,
                             place=query.get("to", "") if place is None else place, late=query.get("late") == "yes")
-        return Response(body, 403 if wrong else 200, media_type="text/html", headers={"Cache-Control": "no-store"})
+        return _uncached(body, 403 if wrong else 200)
 
     async def _sign_in(self, request: Request) -> Response:
         self._check_ours(request, "you can sign in only")
@@ -385,7 +378,7 @@ class Site:
             ask = order.ask(fields)
             if not is_sure(ask, fields):
                 body = self._render("ask.html", context, title=ask.label, ask=ask, back=order.back(context.to, fields))
-                return Response(body, media_type="text/html", headers={"Cache-Control": "no-store"})
+                return _uncached(body)
             order.execute(context, fields)
         except QueueError as error:
             return self._failed(context, error)
@@ -396,6 +389,10 @@ class Site:
 def _may_give(context: PageContext, order: str) -> bool:
     """Return True if the user may run the command. Every button checks this, so none offers what would be denied."""
     return context.may(order_of({"order": order}).role)
+
+
+def _uncached(html: bytes, status: int = 200) -> Response:
+    return Response(html, status, media_type="text/html", headers={"Cache-Control": "no-store"})
 
 
 def _back(to: Links, fields: Mapping[str, str]) -> str:

@@ -42,8 +42,7 @@ def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables."""
     tenant = context.query.get("tenant") or None
     first = min(number_in(context.query, "from"), NUMBER_MAX) if "from" in context.query else 0
-    found, after = context.reads.get(("approvals", tenant, first),
-                                     lambda: read_page(context.client.store, tenant, first))
+    found, after = context.read(read_page, tenant, first)
     total = context.now.status.approvals
     number = "No approval is" if str(total) == "0" else f"{total} approval{' is' if total.number == 1 else 's are'}"
     sentence = f"The open approvals of {tenant[:200]}." if tenant else f"{number} open."
@@ -53,7 +52,7 @@ def page(context: PageContext) -> dict[str, Any]:
 
 def forms_under(context: PageContext, job_id: str, page_name: str) -> list[ApprovalForm]:
     """Return the forms for the page of a live job or workflow."""
-    found = context.reads.get(("approvals under", job_id), lambda: approvals_under(context.client.store, job_id))
+    found = context.read(approvals_under, job_id)
     return [_form(context, one, page_name, job_id) for one in found]
 
 
@@ -62,7 +61,7 @@ def _form(context: PageContext, approval: Approval, page_name: str, subject: str
     question = (approval.question or approval.summary) if sees else f"{approval.name} (its question is {HIDDEN})"
     details = approval.details if sees else {}
     until = "without a deadline" if approval.expires_at is None else (
-        f"open until {context.times.day(round(approval.expires_at.timestamp() * 1000), context.now.now_ms)}")
+        f"open until {context.when(round(approval.expires_at.timestamp() * 1000))}")
     fields = {"job": approval.job_id, "approval": key, "about": summary_of(question, details, masks), "page": page_name,
               "of": subject}
     return ApprovalForm(f"approval-{sha256(key.encode()).hexdigest()[:12]}", approval.job_id, approval.name,

@@ -33,7 +33,7 @@ _MARKS: Final = Markup('<svg class="marks" data-first="{}" data-last="{}" data-t
 def changes_since(context: PageContext, first_ms: int) -> Changes:
     """Return the changes since a time, read once for all viewers. Raises StoreUnavailable."""
     first_ms = max(0, first_ms - first_ms % MINUTE_MS)
-    return context.reads.get(("changes", first_ms), lambda: read_changes(context.client.store, first_ms))
+    return context.read(read_changes, first_ms)
 
 
 def link_to(context: PageContext, minute: int, **query: str) -> str:
@@ -83,7 +83,7 @@ def marks(context: PageContext, first_ms: int, last_ms: int, cause: Changed | No
         one = some[0]
         letter, kind = sign_of(one)
         more = f", and {len(some) - 1:,} more" if len(some) > 1 else ""
-        text = f"{context.times.day(one.at_ms, context.now.now_ms)}: {words_of(one).text}{more}"
+        text = f"{context.when(one.at_ms)}: {words_of(one).text}{more}"
         x = number(at)
         drawn.append(_MARK.format(link_to(context, one.at_ms // MINUTE_MS), "cause" if one == cause else kind, text,
                                   x, x, letter))
@@ -101,5 +101,5 @@ def recent_commands(context: PageContext, queue: str) -> list[tuple[str, str, st
     """Return time, user and text of a queue's latest commands, newest first, including the last pause or resume."""
     about = [one for one in reversed(changes_since(context, 0).changes) if one.fields.get("queue") == queue]
     pause = next((one for one in about if one.what == "SetPaused"), None)
-    return [(context.times.day(one.at_ms, context.now.now_ms), words.parts[0], words._replace(who="", about="it").text)
+    return [(context.when(one.at_ms), words.parts[0], words._replace(who="", about="it").text)
             for at, one in enumerate(about) if at < COMMANDS_SHOWN or one is pause for words in (words_of(one),)]

@@ -20,6 +20,7 @@ from callboard.web.upcoming import (
     empties,
     empty_at,
     outlook,
+    rate_text,
     ticks,
     under,
     waiting_text,
@@ -37,7 +38,6 @@ if TYPE_CHECKING:
 ROWS_MAX: Final = 200
 """The maximum queues shown. The busiest are chosen."""
 WANTS_MAX: Final = 20
-_RATE_MINUTES: Final = 5
 _NOTHING: Final = Markup()
 
 
@@ -115,11 +115,6 @@ def _want(context: PageContext, one: Stuck) -> Want:
     return Want(one.what, one.text, label if context.may(Role.OPERATE) else "View", href)
 
 
-def _rate(completed: Sequence[int]) -> str:
-    mean = round(sum(completed[-_RATE_MINUTES:]) / _RATE_MINUTES)
-    return f"{mean:,}" if mean else ""
-
-
 def _all(snapshot: Snapshot) -> QueueRow:
     """Return the row of totals."""
     lines, status = list(snapshot.history.queues.values()), snapshot.status
@@ -128,9 +123,9 @@ def _all(snapshot: Snapshot) -> QueueRow:
     running = min(status.slots, sum(queue.running for queue in status.queues))
     return QueueRow("All queues", waiting_text(*status.queues),
                     snapshot.age(earliest(queue.waits.since_ms for queue in status.queues)),
-                    running=f"{running:,} of {status.slots:,}", rate=_rate(completed), idle=not running, kind="all",
-                    past=charts.bars(completed, failed,
-                                     "Jobs that completed, by the minute; below them those that failed"))
+                    running=f"{running:,} of {status.slots:,}", rate=rate_text(completed), idle=not running,
+                    kind="all", past=charts.bars(completed, failed,
+                                                 "Jobs that completed, by the minute; below them those that failed"))
 
 
 def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> QueueRow:
@@ -141,7 +136,7 @@ def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> QueueR
     text = outlook(snapshot, queue, reason, lambda minutes: empty_at(context, minutes))
     return QueueRow(
         queue.queue, waiting_text(queue), snapshot.age(queue.waits.since_ms), queue.busy if queue.slots else "",
-        _rate(line.completed),
+        rate_text(line.completed),
         charts.bars(line.completed, line.failed, f"{queue.queue}: completed by the minute, failed below"),
         text or _coming(context, queue, due, fires),
         charts.track(SOON_MINUTES, minutes, [*due, *(at for at, _ in fires)]),

@@ -14,7 +14,7 @@ from callboard.core.errors import QueueError, Unavailable
 from callboard.core.messages import LONG_COMMANDS, RetryJobs
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable
 
     from callboard.core.messages import Done, Message
 
@@ -64,20 +64,15 @@ class Tasks:
         self._turn = threading.Lock()
         self._tasks: list[Task] = []
 
-    def start(self, title: str, by: str, commands: Sequence[tuple[Message, int]]) -> Task:
-        """Start a task and wait briefly for it. `commands` pairs each command with its number of jobs."""
-        return self.begin(Task(title, by, sum(jobs for _, jobs in commands)), commands)
+    def begin(self, task: Task, commands: Iterable[tuple[Message, int]]) -> None:
+        """Start a task and wait briefly for it. `commands` has each command with its job count, and may be lazy."""
+        self.run(task, partial(self._give, task, commands))
 
-    def begin(self, task: Task, commands: Iterable[tuple[Message, int]]) -> Task:
-        """Start a task whose commands are generated lazily, which may read the store, and wait briefly for it."""
-        return self.run(task, partial(self._give, task, commands))
-
-    def run(self, task: Task, work: Callable[[], object]) -> Task:
+    def run(self, task: Task, work: Callable[[], object]) -> None:
         """Start a function that updates the task's counts itself, and wait briefly for it."""
         self._tasks = [*self._tasks, task][-_KEPT_MAX:]
         threading.Thread(target=self._carry_out, args=(task, work), name="callboard-orders", daemon=True).start()
         task.over.wait(SOON_S)
-        return task
 
     def _give(self, task: Task, commands: Iterable[tuple[Message, int]]) -> None:
         for message, jobs in commands:

@@ -19,7 +19,7 @@ from callboard.core.monitoring.changes import DEPLOY, KEPT_MS, LEADER, some, was
 from callboard.core.monitoring.minutes import MINUTE_MS, OTHERS
 from callboard.core.monitoring.rollups import HOUR, SCALES, finest_at, joined
 from callboard.core.monitoring.runs import all_runs
-from callboard.core.text.printable import span
+from callboard.core.text.printable import count, span
 from callboard.web import charts
 from callboard.web.axis import changes_since, link_to, marks, minute_in, sign_of
 from callboard.web.charts import number
@@ -195,7 +195,7 @@ def _before(then: Then, changes: Sequence[Changed]) -> list[RankedChange]:
 def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, changes: int, now_minute: int) -> str:
     known, one, at = then.during()[0].minutes, then.trouble, "On" if "," in when else "At"
     if then.minute is None:
-        changed = f"{changes:,} change{'s' * (changes != 1)}" if changes else "No change is known"
+        changed = count(changes, "change") if changes else "No change is known"
         calm = "nothing began to go wrong" if scale is HOUR else (
             f"no trouble shows in steps of {span(scale.step_minutes * MINUTE_MS)}")
         return f"{changed} in the last {scale.name}; {calm if known else 'no node recorded statistics'}."
@@ -229,7 +229,7 @@ def _under(then: Then) -> str:
     if not now.minutes:
         return "Nodes record each minute after it ends."
     runs, took_before_s = focus.runs(now), focus.runs(before).p95_s
-    text = f"{runs.ended:,} run{'s' * (runs.ended != 1)} ended"
+    text = f"{count(runs.ended, 'run')} ended"
     if runs.raised:
         kind = runs.chief_error
         chiefly = "" if not kind else f" with {kind}" if runs.errors[kind] >= runs.raised else f", chiefly with {kind}"
@@ -264,8 +264,8 @@ class _Lines:
 
     def line(self, found: RankedChange) -> Line:
         context, one = self._context, found.change
-        when = context.times.day(one.at_ms, context.now.now_ms)
-        was = was_of(one, lambda ms: context.times.day(ms, context.now.now_ms))
+        when = context.when(one.at_ms)
+        was = was_of(one, context.when)
         remark = was if one is self._cause else ". ".join(filter(None, (was, found.sign)))
         return Line(*sign_of(one), when, link_to(context, one.at_ms // MINUTE_MS), words_of(one).parts, remark,
                     undo_button(context, one) if self._newest[one.subject] is one else None, f"{one.about}, {when}")

@@ -31,6 +31,8 @@ from callboard.core.messages import (
     SetPaused,
 )
 from callboard.core.monitoring.stored_causes import failed_for
+from callboard.core.storage.job_states import in_parts
+from callboard.core.text.printable import count
 from callboard.core.workflows.plan import At, FlowPlan
 from callboard.core.workflows.progress import Stage, plan_of, stages
 from callboard.pushes.job_template import new_job_id
@@ -41,22 +43,22 @@ from callboard.web.bulk import Task
 from callboard.web.search import SCAN_MAX, Query, Target, find
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from callboard.core.messages import Message
     from callboard.core.monitoring.causes import Failure
     from callboard.core.records import JobRecord
     from callboard.web.failed import Group
     from callboard.web.page_context import Links, PageContext
+
     Fields = Mapping[str, str]
-    from collections.abc import Iterator
 
 TICKED_MAX: Final = 1_000
 ANSWERS: Final = {"yes": True, "no": False}
 """The buttons for an event, and the values that they send."""
 
 
-def _targets(context: PageContext, fields: Mapping[str, str]) -> Sequence[Target]:
+def _targets(context: PageContext, fields: Fields) -> Sequence[Target]:
     """Return the selected jobs, or those that match now, up to the number on the button."""
     if ids := fields.get("id", "").split()[:TICKED_MAX]:
         tokens = {record.id: record.token for record in context.client.store.records(ids)}
@@ -68,13 +70,13 @@ def _targets(context: PageContext, fields: Mapping[str, str]) -> Sequence[Target
     return found[: _given(fields, "jobs", len(found))]
 
 
-def _given(fields: Mapping[str, str], name: str, most: int) -> int:
+def _given(fields: Fields, name: str, most: int) -> int:
     """Return a numeric field, with `most` as its default and upper bound."""
     text = fields.get(name, "")
     return min(int(text[:20]), most) if text.isascii() and text.isdecimal() else most
 
 
-def _whole_list(fields: Mapping[str, str]) -> Query | None:
+def _whole_list(fields: Fields) -> Query | None:
     """Return the query if it selects all failed jobs, or all of a queue's. Stores handle those in bulk at any size."""
     query = Query.of(fields.get("q", ""))
     return query if query.state == "failed" and not query.terms and not fields.get("id") else None
@@ -84,7 +86,7 @@ def _number(context: PageContext, query: Query) -> int:
     return sum(queue.failed for queue in context.now.status.queues if query.queue in (None, queue.queue))
 
 
-def retry(context: PageContext, fields: Mapping[str, str]) -> None:
+def retry(context: PageContext, fields: Fields) -> None:
     """Make failed jobs ready again, if they have not run since."""
     if query := _whole_list(fields):
         order = RetryAllFailed(query.queue, _given(fields, "until", context.now.now_ms))
@@ -103,11 +105,11 @@ def retry_these(context: PageContext, jobs: Sequence[Target | Failure]) -> None:
 
 
 def _retries(jobs: Sequence[Target | Failure | JobRecord]) -> list[tuple[Message, int]]:
-    parts = [jobs[at : at + FORGET_MAX] for at in range(0, len(jobs), FORGET_MAX)]
+    parts = in_parts(jobs, FORGET_MAX)
     return [(RetryJobs(tuple(one.id for one in part), tuple(one.token for one in part)), len(part)) for part in parts]
 
 
-def retry_steps(context: PageContext, fields: Mapping[str, str]) -> None:
+def retry_steps(context: PageContext, fields: Fields) -> None:
     """Retry the failed jobs of one workflow step, or of all steps. Raises NotFound."""
     flow_id = fields.get("flow", "")
     row = context.client.store.flow(flow_id)
@@ -121,12 +123,12 @@ def retry_steps(context: PageContext, fields: Mapping[str, str]) -> None:
     retry_these(context, [Target(job_id, None) for job_id in ids])
 
 
-def cancel(context: PageContext, fields: Mapping[str, str]) -> None:
+def cancel(context: PageContext, fields: Fields) -> None:
     """Cancel waiting jobs and stop running ones."""
     context.many("Cancel", [(CancelJob(one.id), 1) for one in _targets(context, fields)])
 
 
-def forget(context: PageContext, fields: Mapping[str, str]) -> None:
+def forget(context: PageContext, fields: Fields) -> None:
     """Delete failed jobs."""
     if query := _whole_list(fields):
         order = ForgetFailed(None, query.queue, _given(fields, "until", context.now.now_ms))
@@ -134,25 +136,7 @@ def forget(context: PageContext, fields: Mapping[str, str]) -> None:
         return
     ids = [one.id for one in _targets(context, fields)]
     context.kept.failures.forget(ids)
-    parts = [tuple(ids[at : at + FORGET_MAX]) for at in range(0, len(ids), FORGET_MAX)]
-    context.many("Forget", [(ForgetFailed(part), len(part)) for part in parts])
-
-
-def retry_the_rest(context: PageContext, key: str, until_ms: int, jobs: int) -> None:
-    """Retry up to `jobs` jobs that failed with cause `key` by `until_ms`. They are searched for as the task runs."""
-    store = context.client.store
-    parts = failed_for(store, key, min(until_ms, store.store_now_ms()), jobs)
-    task, seen = Task("Retry", context.person.name, jobs), set[str]()
-
-    def commands() -> Iterator[tuple[Message, int]]:
-        for failed in parts:
-            tops = {one.retry.id: one.retry for one in remedies(store, failed).values()}
-            found = [job for job in tops.values() if job.id not in seen]
-            seen.update(tops)
-            task.total -= len(failed) - len(found)  # retrying a parent covers all its children
-            yield from _retries(found)
-
-    context.tasks.begin(task, commands())
+    context.many("Forget", [(ForgetFailed(tuple(part)), len(part)) for part in in_parts(ids, FORGET_MAX)])
 
 
 class Ask(NamedTuple):
@@ -188,7 +172,7 @@ class Command:
 
     role: Role
     ask: Callable[[Fields], Ask]
-    execute: Callable[[PageContext, Fields], None]
+    execute: Callable[[PageContext, Fields], object]
     back: Callable[[Links, Fields], str]
 
 
@@ -207,13 +191,16 @@ def number_in(fields: Fields, name: str) -> int:
     return int(text[:20])
 
 
-def _jobs(fields: Fields) -> str:
-    """Format the number of affected jobs."""
-    number = number_in(fields, "jobs")
-    return f"{number:,} job{'s' * (number != 1)}"
+def plain_button(order: str, label: str, subject: str, question: str = "", tone: str = "") -> Callable[[Fields], Ask]:
+    """Return a builder of buttons that submit only the field `subject`. In `question`, `{}` stands for its value."""
+    def ask(fields: Fields) -> Ask:
+        value = field(fields, subject)
+        return Ask(order, label, question.format(value), {subject: value}, tone=tone)
+
+    return ask
 
 
-def gives(message: Callable[[Fields], Message]) -> Callable[[PageContext, Fields], None]:
+def gives(message: Callable[[Fields], Message]) -> Callable[[PageContext, Fields], object]:
     """Return an action that sends one command on behalf of the user."""
     return lambda context, fields: context.order(message(fields))
 
@@ -221,17 +208,12 @@ def gives(message: Callable[[Fields], Message]) -> Callable[[PageContext, Fields
 # Queues
 
 
-def _pause(fields: Fields) -> Ask:
-    queue = field(fields, "queue")
-    return Ask("pause", "Pause", f"Pause {queue}? Running jobs and pushes continue; nothing new starts until "
-                                 "somebody resumes it.", {"queue": queue})
-
-
 def _purge(fields: Fields) -> Ask:
     queue, jobs = field(fields, "queue"), number_in(fields, "jobs")
     wait = f"wait{'s' * (jobs == 1)}"
-    return Ask("purge", "Forget what waits…", f"Forget the {_jobs(fields)} that {wait} in {queue}? They can't be "
-                                              "brought back.", {"queue": queue, "jobs": str(jobs)}, str(jobs), "fail")
+    return Ask("purge", "Forget what waits…",
+               f"Forget the {count(jobs, 'job')} that {wait} in {queue}? They can't be brought back.",
+               {"queue": queue, "jobs": str(jobs)}, str(jobs), "fail")
 
 
 def _limits(fields: Fields) -> Message:
@@ -249,33 +231,11 @@ def _to_queue(to: Links, fields: Fields) -> str:
     return to.queue(field(fields, "queue"))
 
 
-# Nodes and cron entries
-
-
-def _drain(fields: Fields) -> Ask:
-    node = field(fields, "node")
-    return Ask("drain", "Drain", f"Stop assigning jobs to {node}? Running jobs continue.", {"node": node})
-
-
-def _remove(fields: Fields) -> Ask:
-    name = field(fields, "entry")
-    return Ask("remove", "Remove", f"Remove {name}? A program that adds it again brings it back.", {"entry": name},
-               tone="fail")
-
-
-def _run(fields: Fields) -> Ask:
-    name = field(fields, "entry")
-    return Ask("run", "Run now", f"Run {name} now? Its next run stays as it is.", {"entry": name})
-
-
-def _pause_entry(fields: Fields) -> Ask:
-    name = field(fields, "entry")
-    return Ask("pause-entry", "Pause", f"Pause {name}? Runs that fall due while it is paused are skipped.",
-               {"entry": name})
+# Cron entries
 
 
 def _run_now(context: PageContext, fields: Fields) -> None:
-    done = context.client.order(RunSchedule(field(fields, "entry"), new_job_id()), by=context.person.name)
+    done = context.order(RunSchedule(field(fields, "entry"), new_job_id()))
     if done.holder:
         raise Conflict(done.text, job=done.holder)
 
@@ -306,13 +266,27 @@ def _try(context: PageContext, fields: Fields) -> None:
 
 
 def _retry_cause(fields: Fields) -> Ask:
-    return Ask("retry-cause", f"Retry the other {number_in(fields, 'jobs'):,}", f"Retry {_jobs(fields)}?",
+    jobs = number_in(fields, "jobs")
+    return Ask("retry-cause", f"Retry the other {jobs:,}", f"Retry {count(jobs, 'job')}?",
                {name: field(fields, name) for name in ("cause", "jobs", "until")}, tone="main")
 
 
 def _retry_others(context: PageContext, fields: Fields) -> None:
-    """Retry the jobs that had failed when the button was rendered."""
-    retry_the_rest(context, _group(context, fields).key, number_in(fields, "until"), number_in(fields, "jobs"))
+    """Retry the jobs of a cause that had failed when the button was rendered. The task searches for them."""
+    key, until_ms, jobs = _group(context, fields).key, number_in(fields, "until"), number_in(fields, "jobs")
+    store = context.client.store
+    parts = failed_for(store, key, min(until_ms, store.store_now_ms()), jobs)
+    task, seen = Task("Retry", context.person.name, jobs), set[str]()
+
+    def commands() -> Iterator[tuple[Message, int]]:
+        for failed in parts:
+            tops = {one.retry.id: one.retry for one in remedies(store, failed).values()}
+            found = [job for job in tops.values() if job.id not in seen]
+            seen.update(tops)
+            task.total -= len(failed) - len(found)  # retrying a parent covers all its children
+            yield from _retries(found)
+
+    context.tasks.begin(task, commands())
 
 
 def to_page(page: str) -> Callable[[Links, Fields], str]:
@@ -335,11 +309,6 @@ def _retry_step(fields: Fields) -> Ask:
     question = f"Retry {what}? What waits for {'it' if steps == 1 else 'them'} goes on when that is done."
     return Ask("retry-step", f"Retry {what} and go on", question,
                {"flow": field(fields, "flow"), "step": step, "steps": str(steps)}, tone="main")
-
-
-def _cancel_flow(fields: Fields) -> Ask:
-    question = "Cancel every step that is not done? Steps set to always run will still run."
-    return Ask("cancel-flow", "Cancel the rest", question, {"flow": field(fields, "flow")}, tone="fail")
 
 
 def _to_flow(to: Links, fields: Fields) -> str:
@@ -385,7 +354,7 @@ def _of_jobs(order: str, label: str, question: str, tone: str, *, typed: bool = 
         ids = field(fields, "id").split() if fields.get("id") else []
         number = len(ids) if ids else number_in(fields, "jobs")
         one = "job" in fields
-        what = "this job" if one else f"{number:,} job{'s' * (number != 1)}"
+        what = "this job" if one else count(number, "job")
         sent = {name: fields[name] for name in ("id", "q", "job", "looked", "until") if fields.get(name)}
         text = label if one else f"{label} {'' if ids else 'all '}{number:,}{'…' if typed else ''}"
         return Ask(order, text, question.format(what), {**sent, **({} if ids else {"jobs": str(number)})},
@@ -407,30 +376,42 @@ def _to_jobs(to: Links, fields: Fields) -> str:
 
 
 COMMANDS: Final[dict[str, Command]] = {
-    "pause": Command(Role.OPERATE, _pause, gives(lambda f: SetPaused(field(f, "queue"), paused=True)), _to_queue),
-    "resume": Command(Role.OPERATE, lambda f: Ask("resume", "Resume", "", {"queue": field(f, "queue")}, tone="main"),
+    "pause": Command(
+        Role.OPERATE, plain_button("pause", "Pause", "queue", "Pause {}? Running jobs and pushes continue; nothing new "
+                                                              "starts until somebody resumes it."),
+        gives(lambda f: SetPaused(field(f, "queue"), paused=True)), _to_queue),
+    "resume": Command(Role.OPERATE, plain_button("resume", "Resume", "queue", tone="main"),
                       gives(lambda f: SetPaused(field(f, "queue"), paused=False)), _to_queue),
-    "scale": Command(Role.OPERATE, lambda f: Ask("scale", "Set", "", {"queue": field(f, "queue")}),
+    "scale": Command(Role.OPERATE, plain_button("scale", "Set", "queue"),
                      gives(lambda f: Scale(field(f, "queue"), number_in(f, "slots"))), _to_queue),
-    "unscale": Command(Role.OPERATE, lambda f: Ask("unscale", "Clear override", "", {"queue": field(f, "queue")}),
+    "unscale": Command(Role.OPERATE, plain_button("unscale", "Clear override", "queue"),
                        gives(lambda f: Scale(field(f, "queue"), None)), _to_queue),
-    "limit": Command(Role.OPERATE, lambda f: Ask("limit", "Set", "", {"queue": field(f, "queue")}), gives(_limits),
-                     _to_queue),
+    "limit": Command(Role.OPERATE, plain_button("limit", "Set", "queue"), gives(_limits), _to_queue),
     "purge": Command(Role.DELETE, _purge, gives(lambda f: PurgeQueue(field(f, "queue"))), _to_queue),
-    "drain": Command(Role.OPERATE, _drain, gives(lambda f: DrainNode(field(f, "node"))), to_page("nodes")),
-    "undrain": Command(Role.OPERATE, lambda f: Ask("undrain", "Give it jobs again", "", {"node": field(f, "node")}),
+    "drain": Command(
+        Role.OPERATE, plain_button("drain", "Drain", "node", "Stop assigning jobs to {}? Running jobs continue."),
+        gives(lambda f: DrainNode(field(f, "node"))), to_page("nodes")),
+    "undrain": Command(Role.OPERATE, plain_button("undrain", "Give it jobs again", "node"),
                        gives(lambda f: DrainNode(field(f, "node"), draining=False)), to_page("nodes")),
-    "run": Command(Role.OPERATE, _run, _run_now, to_page("schedule")),
-    "pause-entry": Command(Role.OPERATE, _pause_entry, gives(lambda f: PauseSchedule(field(f, "entry"))),
-                           to_page("schedule")),
-    "resume-entry": Command(
-        Role.OPERATE, lambda f: Ask("resume-entry", "Resume", "", {"entry": field(f, "entry")}, tone="main"),
-        gives(lambda f: PauseSchedule(field(f, "entry"), paused=False)), to_page("schedule")),
-    "remove": Command(Role.DELETE, _remove, gives(lambda f: RemoveSchedule(field(f, "entry"))), to_page("schedule")),
+    "run": Command(Role.OPERATE, plain_button("run", "Run now", "entry", "Run {} now? Its next run stays as it is."),
+                   _run_now, to_page("schedule")),
+    "pause-entry": Command(
+        Role.OPERATE,
+        plain_button("pause-entry", "Pause", "entry", "Pause {}? Runs that fall due while it is paused are skipped."),
+        gives(lambda f: PauseSchedule(field(f, "entry"))), to_page("schedule")),
+    "resume-entry": Command(Role.OPERATE, plain_button("resume-entry", "Resume", "entry", tone="main"),
+                            gives(lambda f: PauseSchedule(field(f, "entry"), paused=False)), to_page("schedule")),
+    "remove": Command(
+        Role.DELETE,
+        plain_button("remove", "Remove", "entry", "Remove {}? A program that adds it again brings it back.", "fail"),
+        gives(lambda f: RemoveSchedule(field(f, "entry"))), to_page("schedule")),
     "retry-one": Command(Role.OPERATE, _retry_one, _try, to_page("failures")),
     "retry-cause": Command(Role.OPERATE, _retry_cause, _retry_others, to_page("failures")),
     "retry-step": Command(Role.OPERATE, _retry_step, retry_steps, _to_flow),
-    "cancel-flow": Command(Role.OPERATE, _cancel_flow, gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
+    "cancel-flow": Command(
+        Role.OPERATE, plain_button("cancel-flow", "Cancel the rest", "flow", "Cancel every step that is not done? "
+                                   "Steps set to always run will still run.", "fail"),
+        gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
     "send": Command(Role.OPERATE, _answer, _send, _to_asker),
     "retry": Command(Role.OPERATE, _retry, retry, _to_jobs),
     "cancel": Command(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits ends at once, what runs is "
@@ -446,6 +427,11 @@ def bring(commands: Mapping[str, Command]) -> None:
     if taken := sorted(COMMANDS.keys() & commands.keys()):
         raise ValueError(f"there are commands named {', '.join(taken)} already: choose other names")
     COMMANDS.update(commands)
+
+
+def buttons(context: PageContext, names: Sequence[str], fields: Fields) -> list[Ask]:
+    """Return the buttons for those of the named commands that the user may run."""
+    return [COMMANDS[name].ask(fields) for name in names if context.may(COMMANDS[name].role)]
 
 
 def order_of(fields: Fields) -> Command:

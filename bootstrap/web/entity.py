@@ -22,7 +22,7 @@ def page(context: PageContext) -> dict[str, Any]:
     key, age = context.query.get("key", ""), context.now.age
     if not key:
         return {"title": "Entity", "key": ""}
-    entity = context.reads.get(("entity", key), lambda: read_entity(context.client.store, key))
+    entity = context.read(read_entity, key)
     turn, number = next(iter(entity.turn), None), len(entity.waiting)
     wait = "1 job waits" if number == 1 else f"{number:,}{'+' * entity.more_waiting} jobs wait"
     sentence = f"{turn.name} has the turn{f', and {wait}' * bool(number)}." if turn else (

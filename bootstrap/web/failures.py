@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.text.printable import count
 from callboard.web import charts
-from callboard.web.commands import COMMANDS, Ask
+from callboard.web.commands import Ask, buttons
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -42,7 +43,7 @@ def page(context: PageContext) -> dict[str, Any]:
     failed = snapshot.status.jobs.failed_jobs
     reasons = f"{number:,}{' or more' * (rare > 0 or not whole)} reason{'s' * (number != 1 or rare > 0 or not whole)}"
     own = max(1, failed - parents)
-    sentence = f"{own:,} job{'s' * (own != 1)} failed permanently, for {reasons}." if failed > 0 else (
+    sentence = f"{count(own, 'job')} failed permanently, for {reasons}." if failed > 0 else (
         "There are no failed jobs.")
     under = _most(context, groups) if whole else (
         f"They are being counted: {seen:,} so far." if seen < failed else "They are being counted again.")
@@ -59,7 +60,7 @@ def _most(context: PageContext, groups: Sequence[Group]) -> str:
 
 def _when(context: PageContext, group: Group) -> str:
     newest, oldest = group.known.newest.finished_ms, group.known.oldest_ms
-    start, end = context.times.day(oldest, context.now.now_ms), context.times.day(newest, context.now.now_ms)
+    start, end = context.when(oldest), context.when(newest)
     return f"at {end}" if start == end else f"between {start} and {end}"
 
 
@@ -75,10 +76,10 @@ def _row(context: PageContext, group: Group) -> CauseRow:
 
 def buttons_of(context: PageContext, group: Group) -> list[Ask]:
     """Return the button to retry one job or, once that has succeeded, the rest."""
-    if group.tried == "waits" or group.remedy.compensated or not context.may(COMMANDS["retry-one"].role):
+    if group.tried == "waits" or group.remedy.compensated:
         return []
     name = "retry-cause" if group.tried == "works" else "retry-one"
     fields = {"cause": group.key, "jobs": str(group.known.jobs), "again": "yes" if group.tried else "",
               "until": str(group.known.newest.finished_ms),
               "parent": "" if group.remedy.retry.id == group.known.newest.id else group.remedy.retry.name}
-    return [COMMANDS[name].ask(fields)]
+    return buttons(context, [name], fields)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from callboard.core.durable.restarts import lineage_of
 from callboard.core.monitoring.family import describe_progress
 from callboard.reads.family import SHOWN_MAX, parent_id, read_children, remedy_of
-from callboard.web.commands import COMMANDS
+from callboard.web.commands import buttons
 
 if TYPE_CHECKING:
     from callboard.core.monitoring.family import ChildView, Remedy
@@ -32,10 +32,10 @@ def remedy_for(context: PageContext, job: JobRecord) -> Remedy:
 
 def relatives(context: PageContext, job: JobRecord) -> list[tuple[str, str, str]]:
     """Return the label, id and URL of each related job that explains this one."""
-    parent = context.reads.get(("parent", job.id), lambda: parent_id(context.client.store, job.id))
+    parent = context.read(parent_id, job.id)
     remedy = remedy_for(context, job)
     found = [("Started by job", parent, context.to.job(parent))] if parent else []
-    lineage = context.reads.get(("lineage", job.id), lambda: lineage_of(context.client.store, job.id))
+    lineage = context.read(lineage_of, job.id)
     found += [(words, other, context.to.job(other))
               for words, other in (("A fork of job", lineage.original), ("It was forked as", lineage.fork),
                                    ("It was replaced by job", remedy.successor)) if other]
@@ -50,16 +50,15 @@ def relatives(context: PageContext, job: JobRecord) -> list[tuple[str, str, str]
 def retry_buttons(context: PageContext, job: JobRecord) -> list[Ask]:
     """Return the retry button for a failed job, if a retry can help."""
     remedy = remedy_for(context, job)
-    if remedy.compensated or remedy.successor or not context.may(COMMANDS["retry"].role):
+    if remedy.compensated or remedy.successor:
         return []
     parent = {} if remedy.retry.id == job.id else {"parent": remedy.retry.name}
-    return [COMMANDS["retry"].ask({"id": remedy.retry.id, "job": remedy.retry.id, **parent})]
+    return buttons(context, ["retry"], {"id": remedy.retry.id, "job": remedy.retry.id, **parent})
 
 
 def child_rows(context: PageContext, job_id: str) -> tuple[list[ChildRow], int]:
     """Return a job's children, and how many are left out."""
-    children, more = context.reads.get(("children", job_id),
-                                       lambda: read_children(context.client.store, job_id, SHOWN_MAX))
+    children, more = context.read(read_children, job_id, SHOWN_MAX)
     return [_row(context, child) for child in children], more
 
 

@@ -39,7 +39,7 @@ class Menu(NamedTuple):
 
 def menus(context: PageContext, query: Query, found: Found, states: Sequence[str]) -> list[Menu]:
     """Return the filters. Names, tenants, steps and results are those of the listed and the latest jobs."""
-    jobs = [*found.shown, *ended_jobs(context)]
+    jobs = [*found.shown, *context.read(ended_jobs)]
     values = [("State", "state", states), ("Queue", "queue", [one.queue for one in context.now.status.queues]),
               ("Job", "name", sorted(job.name for job in jobs)),
               ("Tenant", "tenant", sorted(tenant_and_keys(job.key_spec)[0] or "" for job in jobs)),

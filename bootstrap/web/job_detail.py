@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from datetime import datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.durable.published import newest_values
 from callboard.core.durable.sleepers import is_asleep, wakes_ms
 from callboard.core.error_record import read_error
-from callboard.core.errors import InvalidArgument, NotFound, QueueError
+from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.execution import output
 from callboard.core.leader.retry_now import waits_to_retry
 from callboard.core.leader.unroutable import is_unroutable
-from callboard.core.lifecycle import Event
+from callboard.core.lifecycle import FINISHED, Event
 from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.messages import RetryFailed
 from callboard.core.monitoring.causes import fold_frames
@@ -35,8 +33,9 @@ from callboard.reads.workflows import is_flow
 from callboard.web import approvals, charts, edit_job, family, waits
 from callboard.web.access import Role
 from callboard.web.axis import marks
-from callboard.web.commands import COMMANDS, Ask, Command, bring, field, gives, number_in
+from callboard.web.commands import Ask, Command, bring, buttons, field, gives, number_in
 from callboard.web.job_texts import CALL_MAX, value_text
+from callboard.web.page_context import PageContext, node_events
 from callboard.web.redaction import HIDDEN
 from callboard.web.waterfall import waterfall
 from callboard.why import reason_of
@@ -47,7 +46,6 @@ if TYPE_CHECKING:
     from markupsafe import Markup
 
     from callboard.core.records import JobRecord, RunRecord
-    from callboard.web.page_context import PageContext
 
 EVENTS_MAX: Final = 200
 ARGUMENTS_MAX: Final = 20_000
@@ -64,7 +62,6 @@ _DAYS: Final = "%d %b, %H:%M", 2
 _DAY_MS: Final = 86_400_000
 AHEAD: Final = 70.0
 """The position of the next expected event, in percent of the forecast's width."""
-_DONE: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.CANCELLED})
 _ENDS: Final = {
     Event.RETRY: ("failed, tried again", "bad"), Event.FAIL: ("failed permanently", "bad"),
     Event.FAIL_TO_HOOK: ("failed permanently", "bad"), Event.SNOOZE: ("asked to run later", "ran"),
@@ -91,22 +88,18 @@ class JobOutput(NamedTuple):
 
 def output_of(context: PageContext, job_id: str) -> dict[str, Any]:
     """Return the template's variables for the job's output and admin commands."""
-    events = context.reads.get(("events", job_id), lambda: _events(context, job_id))
+    events = context.reads.get(("events", job_id), lambda: node_events(context, job=job_id, last=EVENTS_MAX))
     commands = [JobOutput(context.times.at(at_ms, "%H:%M:%S"), f"{event.get('by', '')}: {event.get('command', '')}",
                           "order")
                 for at_ms, event in events if event["event"] == "order.given"]
     if not context.person.sees:
         return {"commands": commands, "printed": [], "not_printed": ""}
-    kept = _printed(context, job_id)
+    kept = context.read(output.read, job_id)
     lines = kept.lines or [  # fallback for nodes that do not store output
         line for at_ms, event in events if (line := output.line_of(at_ms, 1, event["event"], event)) is not None]
     missing = f"{kept.earlier:,} earlier line{'s are' if kept.earlier > 1 else ' is'} not kept." if kept.earlier else ""
     return {"commands": commands, "printed": _lines(context, lines),
             "not_printed": f"Stored output can't be read: {kept.unreadable}." if kept.unreadable else missing}
-
-
-def _printed(context: PageContext, job_id: str) -> output.Printed:
-    return context.reads.get(("printed", job_id), lambda: output.read(context.client.store, job_id))
 
 
 def _lines(context: PageContext, lines: Sequence[output.Line]) -> list[JobOutput]:
@@ -120,15 +113,6 @@ def _lines(context: PageContext, lines: Sequence[output.Line]) -> list[JobOutput
     return found
 
 
-def _events(context: PageContext, job_id: str) -> list[tuple[int, Mapping[str, Any]]]:
-    """Return the job's events that the nodes still retain."""
-    found: list[tuple[int, Mapping[str, Any]]] = []
-    with suppress(QueueError):  # no node can be reached
-        found += [(round(datetime.fromisoformat(str(event["time"])).timestamp() * 1_000), event)
-                  for event in context.client.events(job=job_id, last=EVENTS_MAX)]
-    return found
-
-
 class Run(NamedTuple):
     """A past, current or upcoming run of the job."""
 
@@ -136,8 +120,8 @@ class Run(NamedTuple):
     remark: str
     took: str
     past: Markup
-    next: str
-    guess: Markup
+    next: str = ""
+    guess: Markup = charts.lane([])
 
 
 class Scale(NamedTuple):
@@ -151,16 +135,10 @@ class Scale(NamedTuple):
         return max(0.0, min(100.0, (ms - self.start_ms) / max(1, self.end_ms - self.start_ms) * 100))
 
 
-def job_of(context: PageContext, job_id: str) -> JobRecord | None:
-    """Return a job by id, including a debounced one."""
-    store = context.client.store
-    return context.reads.get(("job", job_id), lambda: find_job(store, job_id))
-
-
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables. Raises NotFound."""
     job_id = context.query.get("id", "")
-    found = job_of(context, job_id)
+    found = context.read(find_job, job_id)
     if found is None:
         raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
     unique = context.reads.get(("unique", job_id), lambda: with_key(context.client.store, found).unique)
@@ -185,8 +163,8 @@ def page(context: PageContext) -> dict[str, Any]:
         "waterfall": waterfall(context, record, run), "left_out": history.left_out,
         "job_warnings": [one.message if context.person.sees else f"{one.code}: {HIDDEN}" for one in history.warnings],
         "arguments": _arguments(context, record), **output_of(context, job_id), **_editing(context, found),
-        "stream": context.reads.get(("stream", job_id), lambda: context.kept.streams.read(
-            context.client.store, job_id, context.masks)) if context.person.sees else None,
+        "stream": context.reads.get(("stream", job_id), lambda: context.kept.stream_tail(job_id).read(
+            context.client.store, context.masks)) if context.person.sees else None,
         "inbox": inbox, "messages": [value_text(preview(one, CALL_MAX, context.person.masks), CALL_MAX)
                                      for one in inbox.messages if context.person.sees],
         "published": _published(context, job_id),
@@ -209,7 +187,7 @@ def _published(context: PageContext, job_id: str) -> tuple[list[tuple[str, str]]
     """Return the name and text of the newest published values, and what is left out. Names may be data, too."""
     if not context.person.sees:
         return [], ""
-    values, left_out = context.reads.get(("values", job_id), lambda: newest_values(context.client.store, job_id))
+    values, left_out = context.read(newest_values, job_id)
     masks, most = context.person.masks, ARGUMENTS_MAX // max(1, len(values))
     return [(name, MASK if is_secret(name, masks) else value_text(preview(value, most, masks), ARGUMENTS_MAX))
             for name, value in values.items()], left_out
@@ -228,8 +206,8 @@ def _editing(context: PageContext, job: JobRecord) -> dict[str, Any]:
 
 def describe_state(context: PageContext, record: JobRecord) -> str:
     """Explain the job's state, without CLI hints: the page has buttons instead."""
-    if record.state in _DONE and record.finished_ms is not None:
-        ago = f"{span(max(0, context.now.now_ms - record.finished_ms))} ago"
+    if record.state in FINISHED and record.finished_ms is not None:
+        ago = f"{context.now.age(record.finished_ms)} ago"
         error = read_error(record.error).kind
         if family.remedy_for(context, record).is_refused:
             return (f"It was refused {ago}, and nothing is undone yet. Fix or roll back the code and retry it, or "
@@ -244,7 +222,7 @@ def describe_state(context: PageContext, record: JobRecord) -> str:
 def _buttons(context: PageContext, record: JobRecord) -> dict[str, Any]:
     """Return the buttons beside the heading; several events get a row each instead."""
     asleep = context.reads.get(("asleep", record.id), lambda: sleeper_of(context.client.store, record))
-    forms = [] if record.state in _DONE else approvals.forms_under(context, record.id, "job")
+    forms = [] if record.state in FINISHED else approvals.forms_under(context, record.id, "job")
     rows = [] if asleep is None else [waits.question(context, asleep, name, "It")
                                       for name in asleep.asks(context.now.now_ms)[:ENTRIES_MAX]
                                       if all(one.event != name for one in forms)]
@@ -254,14 +232,14 @@ def _buttons(context: PageContext, record: JobRecord) -> dict[str, Any]:
 
 def _actions(context: PageContext, record: JobRecord) -> list[Ask]:
     names: tuple[str, ...] = (("forget",) if record.state is JobState.FAILED else
-                              () if record.state in _DONE else ("cancel",))
+                              () if record.state in FINISHED else ("cancel",))
     if family.remedy_for(context, record).is_refused:
         names = ("cancel", *names)
     fields = {"id": record.id, "job": record.id}
     retry = family.retry_buttons(context, record) if record.state is JobState.FAILED else []
     if record.token is not None and waits_to_retry(record):
         names, fields = ("retry-now", *names), {**fields, "epoch": str(record.token[0]), "seq": str(record.token[1])}
-    return [*retry, *(COMMANDS[name].ask(fields) for name in names if context.may(COMMANDS[name].role))]
+    return [*retry, *buttons(context, names, fields)]
 
 
 def _ask_now(fields: Mapping[str, str]) -> Ask:
@@ -290,8 +268,7 @@ def _runs(context: PageContext, record: JobRecord, scale: Scale) -> list[Run]:
         found.append(_last(context, record, number + 1, before_ms, scale))
     elif record.finished_ms is None:
         found.append(_to_come(context, record, number + 1, before_ms, scale))
-    return found or [Run("None", "it waited until its end", "", charts.lane([charts.Stretch(0, 100, "waits")]), "",
-                         charts.lane([]))]
+    return found or [Run("None", "it waited until its end", "", charts.lane([charts.Stretch(0, 100, "waits")]))]
 
 
 def _past(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:
@@ -304,7 +281,7 @@ def _past(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:
     ran = [charts.Stretch(scale.at(begun_ms), scale.at(run.ended_ms), kind)] if run.assigned_ms else []
     lane = charts.lane([charts.Stretch(scale.at(before_ms), scale.at(begun_ms), "waits"), *ran])
     name = f"{number} on {run.node}" if run.assigned_ms else "Again"
-    return Run(name, words, span(run.ended_ms - begun_ms) if run.assigned_ms else "", lane, "", charts.lane([]))
+    return Run(name, words, span(run.ended_ms - begun_ms) if run.assigned_ms else "", lane)
 
 
 def _last(context: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
@@ -331,13 +308,13 @@ def _to_come(context: PageContext, record: JobRecord, number: int, before_ms: in
             return Run(f"{number}", "when it is woken", "", past, "", charts.lane([charts.Stretch(0, 100, "waits")]))
         return Run(f"{number}", f"by {waits.until(context, record)}", "", past, "", guess)
     if record.state is not JobState.DELAYED or is_unroutable(record.list_name) or record.due_ms <= scale.end_ms:
-        return Run(f"{number}", "waits", "", past, "", charts.lane([]))
+        return Run(f"{number}", "waits", "", past)
     return Run(f"{number}", f"due at {context.times.at(record.due_ms, '%H:%M:%S')}", "", past, "", guess)
 
 
 def _usage(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:
     """Return the process of each run for which it is known, numbered as in `_runs`."""
-    known = {one.token: one for one in _printed(context, record.id).usage}
+    known = {one.token: one for one in context.read(output.read, record.id).usage}
     tokens = dict.fromkeys([*(run.token for run in record.history if run.assigned_ms), record.token])
     return [(f"Run {number}", known[token].describe()) for number, token in enumerate(tokens, 1)
             if token is not None and token in known]
@@ -356,7 +333,7 @@ def _facts(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:
     if record.unique is not None:
         facts.append(("Unique key", record.unique))
     if record.expires_ms is not None:
-        facts.append(("Expires", context.times.day(record.expires_ms, context.now.now_ms)))
+        facts.append(("Expires", context.when(record.expires_ms)))
     if (result := shown_result(view)) is not None:
         facts.append(("Returned", value_text(result, ARGUMENTS_MAX)))
     return [*facts, *((f"Header {name}", value) for name, value in view.headers.items())]

@@ -14,15 +14,14 @@ from callboard.core.limits.wait_lists import key_of_list
 from callboard.core.monitoring.search import Term, fits, terms_of, typed, words_of
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.records import JobState
+from callboard.core.scheduling.debounce import find_job
 from callboard.core.storage import tags
 from callboard.core.storage.wait_lists import FOR_ADMISSION
-from callboard.core.text.printable import span
 from callboard.reads.jobs import STATES, view_of
 from callboard.reads.workflows import is_flow
-from callboard.web.commands import COMMANDS, Ask
+from callboard.web.commands import Ask, buttons
 from callboard.web.export import KINDS
 from callboard.web.filters import ALL_JOBS, menus
-from callboard.web.job_detail import job_of
 from callboard.web.job_texts import value_text
 from callboard.web.redaction import HIDDEN, MASK
 from callboard.web.restarts import search_links
@@ -33,6 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.durable.step_views import StepView
+    from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
     from callboard.status import QueueView
     from callboard.web.job_texts import Line
@@ -84,14 +84,13 @@ def page(context: PageContext) -> dict[str, Any]:
     text = context.query.get("q", "").strip() or (
         "state:failed" if context.now.status.jobs.failed_jobs else "state:completed")
     query, after = Query.of(text), context.query.get("after", "")
-    if not query.state and len(text) <= NAME_MAX and text.split() == [text] and job_of(context, text) is not None:
+    if not query.state and len(text) <= NAME_MAX and text.split() == [text] and context.read(find_job, text):
         raise ElsewhereError(context.to.job(text))
     if query.state and query.state not in STATES:
         raise NotFound(f"there is no state {query.state[:60]!r}; there are {', '.join(STATES)}")
     skip = int(summary) if (summary := context.query.get("skip", "")[:9]).isdecimal() else 0
     found = find(context, text, SCAN_MAX if query.searches else SHOWN_MAX, after, skip=skip)
     number = len(found.targets) if query.searches else _count(context, query.state, query.queue)
-    ids = [job.id for job in found.shown]
     named = [] if after or skip else matching_names(context, query)
     return {
         "query": text, "state": query.state, "states": _states(context), "named": named,
@@ -103,7 +102,7 @@ def page(context: PageContext) -> dict[str, Any]:
         "step": query.step, "links": search_links(context, query, found),
         "onward": _onward(context, query, found, skip), "hints": narrower(context, query, found.shown),
         "files": [(kind.upper(), context.to.page(f"jobs.{kind}", q=text)) for kind in KINDS],
-        "repairs": context.reads.get(("repairs", *ids), lambda: repairs_of(context.client.store, ids)),
+        "repairs": context.read(repairs_of, tuple(job.id for job in found.shown)),
         "wider": [] if found.shown else wider(context, query),
         "first": context.to.page("jobs", q=text) if after or skip else "",
         **({"every": SEARCH_EVERY_S} if query.searches else {}),
@@ -179,7 +178,6 @@ def _actions(context: PageContext, query: Query, number: int, found: Found) -> l
 
     They cover the jobs that a search scanned, all failed jobs, or else as many as one scan reaches.
     """
-    names = [name for name in _COMMANDS.get(query.state, ()) if context.may(COMMANDS[name].role)]
     fields = {"q": query.text, "jobs": str(number)}
     if query.terms:
         fields["looked"] = str(found.scanned)
@@ -187,7 +185,7 @@ def _actions(context: PageContext, query: Query, number: int, found: Found) -> l
         fields["jobs"] = str(min(number, SCAN_MAX))
     elif found.shown:  # exclude jobs that fail while the user reads the confirmation
         fields["until"] = str(found.shown[0].finished_ms or 0)
-    return [COMMANDS[name].ask(fields) for name in names] if number > 0 else []
+    return buttons(context, _COMMANDS.get(query.state, ()), fields) if number > 0 else []
 
 
 def _row(context: PageContext, job: JobRecord, state: str, step: StepView | None) -> JobListRow:
@@ -210,24 +208,23 @@ def _outcome(context: PageContext, step: StepView) -> str:
 
 def _summary(context: PageContext, job: JobRecord) -> tuple[str, str]:
     """Return the remark and the time for a job's row."""
-    now_ms, day = context.now.now_ms, context.times.day
     error = read_error(job.error).kind
     if is_asleep(job):
-        slept = span(max(0, now_ms - job.history[-1].ended_ms))
+        slept = context.now.age(job.history[-1].ended_ms)
         return "sleeps, or awaits an event or a job", slept if job.state is JobState.WAITING else until(context, job)
     if job.state is JobState.WAITING:
         limited = job.list_name.startswith(FOR_ADMISSION)
         what = "its steps" if is_flow(job) else "a limit, or its turn" if limited else "other steps"
-        return what, span(max(0, now_ms - job.pushed_ms))
+        return what, context.now.age(job.pushed_ms)
     if job.state is JobState.DELAYED:
         if is_unroutable(job.list_name):
             return f"no node knows {job.name}", ""
         why = f"attempt {job.attempts:,} failed: {error}" if job.attempts else "pushed with a delay"
-        return why, day(job.due_ms, now_ms)
+        return why, context.when(job.due_ms)
     if job.finished_ms is not None:
-        return error if job.state is JobState.FAILED else job.node or "", day(job.finished_ms, now_ms)
-    since_ms = (job.started_ms or job.taken_ms or now_ms) if job.state is JobState.RUNNING else job.due_ms
-    return job.node or "" if job.state is JobState.RUNNING else "", span(max(0, now_ms - since_ms))
+        return error if job.state is JobState.FAILED else job.node or "", context.when(job.finished_ms)
+    since_ms = (job.started_ms or job.taken_ms or context.now.now_ms) if job.state is JobState.RUNNING else job.due_ms
+    return job.node or "" if job.state is JobState.RUNNING else "", context.now.age(since_ms)
 
 
 class SearchLink(NamedTuple):
@@ -257,7 +254,7 @@ def matching_names(context: PageContext, query: Query) -> list[Named]:
     key, _, rest = words[0].partition(":")
     part = (rest if key in {"queue", "key"} else words[0]).strip('"').lower()
     queues = [] if key == "key" and rest else [one.queue for one in context.now.status.queues]
-    keys = [] if key == "queue" and rest else context.reads.get("key names", lambda: _keys(context))
+    keys = [] if key == "queue" and rest else context.read(_keys)
     found: list[Named] = []
     for title, names, page, field in (("Queue", queues, "queue", "name"), ("Key", keys, "work", "key")):
         some = sorted((name for name in names if _is_named(name, part)), key=lambda name: (len(name), name))
@@ -272,9 +269,9 @@ def _is_named(name: str, part: str) -> bool:
     return fits(Term("", part), (name,)) or (name.endswith("*") and part.startswith(name[:-1].lower()))
 
 
-def _keys(context: PageContext) -> list[str]:
+def _keys(store: JobStore) -> list[str]:
     """Return the keys that have a limit, a stop or many waiting jobs."""
-    waits = key_waits(context.client.store)
+    waits = key_waits(store)
     return list({*waits.keys.rows, *filter(None, map(key_of_list, waits.heads))})
 
 

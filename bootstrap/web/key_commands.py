@@ -12,10 +12,9 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.messages import SetKeyLimit, StopKey
 from callboard.core.scheduling.cron import zone
 from callboard.web.access import Role
-from callboard.web.commands import Ask, Command, bring, field, gives, number_in
+from callboard.web.commands import Ask, Command, bring, field, gives, number_in, plain_button
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
 
     from callboard.core.records import KeyLimit, KeyStop
     from callboard.web.commands import Fields
@@ -99,14 +98,9 @@ def limit_command(fields: Fields) -> SetKeyLimit:
     return SetKeyLimit(field(fields, "key"), running, rate, per_s)
 
 
-def _plain(order: str, label: str) -> Callable[[Fields], Ask]:
-    """Return a builder of buttons without confirmation: these commands can be undone."""
-    return lambda fields: Ask(order, label, "", {"key": field(fields, "key")})
-
-
-bring({
-    STOP: Command(Role.OPERATE, _plain(STOP, "Stop"), _stop, _back),
-    START: Command(Role.OPERATE, _plain(START, "Start now"), gives(lambda f: StopKey(field(f, "key"), stopped=False)),
-                   _back),
-    LIMIT: Command(Role.OPERATE, _plain(LIMIT, "Set"), gives(limit_command), _back),
+bring({  # none asks for confirmation: they can be undone
+    STOP: Command(Role.OPERATE, plain_button(STOP, "Stop", "key"), _stop, _back),
+    START: Command(Role.OPERATE, plain_button(START, "Start now", "key"),
+                   gives(lambda f: StopKey(field(f, "key"), stopped=False)), _back),
+    LIMIT: Command(Role.OPERATE, plain_button(LIMIT, "Set", "key"), gives(limit_command), _back),
 })

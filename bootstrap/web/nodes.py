@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.errors import QueueError
 from callboard.core.monitoring.forecast import ends_ms
+from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.versions import versions_of
-from callboard.core.text.printable import span
+from callboard.core.text.printable import count, span
 from callboard.reads.jobs import records_by_id
 from callboard.web import charts
-from callboard.web.commands import COMMANDS, Ask
+from callboard.web.commands import Ask, buttons
 from callboard.web.failed import PAST_MINUTES
-from callboard.web.upcoming import MINUTE_MS, SOON_MINUTES
+from callboard.web.page_context import PageContext, node_events
+from callboard.web.upcoming import SOON_MINUTES
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
     from callboard.status import NodeView, RunningView
     from callboard.web.job_texts import Line
-    from callboard.web.page_context import PageContext
 
 LONG_S: Final = 10.0
 """Jobs that run longer get their own row."""
@@ -51,7 +50,7 @@ class NodeListRow(NamedTuple):
     remark: str
     busy: str
     past: Markup
-    actions: tuple[Ask, ...] = ()
+    actions: Sequence[Ask] = ()
     jobs: tuple[Run, ...] = ()
     gone: bool = False
 
@@ -71,7 +70,7 @@ def page(context: PageContext) -> dict[str, Any]:
     apps = context.reads.get("versions", lambda: _versions(context))
     rows = [*(_row(context, node, by_node.get(node.node, []), records, apps) for node in status.nodes[:NODES_MAX]),
             *(_gone(context, name, lost) for name in sorted({*snapshot.history.nodes, *lost} - live))]
-    nodes = f"{len(live):,} node{'s' * (len(live) != 1)} with {status.slots:,} slot{'s' * (status.slots != 1)}"
+    nodes = f"{count(len(live), 'node')} with {count(status.slots, 'slot')}"
     leads = f"{status.leader} leads" if status.leader else "nobody leads"
     held = sum(pool.held for node in status.nodes for pool in node.pools)
     jobs = "1 job is" if held == 1 else f"{held:,} jobs are"
@@ -91,15 +90,10 @@ def _losses(context: PageContext) -> dict[str, str]:
     """Return the nodes lost in the last hour, according to other nodes' events."""
     since_ms = context.now.now_ms - PAST_MINUTES * MINUTE_MS
     found: dict[str, str] = {}
-    try:
-        for event in context.client.events(event="dispatcher.session_ended", last=_LOSSES):
-            at_ms = round(datetime.fromisoformat(str(event["time"])).timestamp() * 1_000)
-            jobs = int(event.get("lost", 0)) + int(event.get("handed_back", 0))
-            if at_ms >= since_ms:
-                back = f"{jobs:,} job{'s' * (jobs != 1)} went back"
-                found[str(event["of_node"])] = f"lost at {context.times.at(at_ms)}; {back}"
-    except QueueError:  # no node can be reached
-        return {}
+    for at_ms, event in node_events(context, event="dispatcher.session_ended", last=_LOSSES):
+        jobs = int(event.get("lost", 0)) + int(event.get("handed_back", 0))
+        if at_ms >= since_ms:
+            found[str(event["of_node"])] = f"lost at {context.times.at(at_ms)}; {count(jobs, 'job')} went back"
     return found
 
 
@@ -108,13 +102,13 @@ def _row(context: PageContext, node: NodeView, jobs: Sequence[RunningView], reco
     snapshot = context.now
     held = min(node.slots, sum(pool.held for pool in node.pools))
     pools = " ".join(f"{','.join(pool.queues)}:{pool.slots}" for pool in node.pools)
-    words = [pools or "no pools", f"up {span(max(0, snapshot.now_ms - node.started_ms))}", node.version]
+    words = [pools or "no pools", f"up {snapshot.age(node.started_ms)}", node.version]
     if node.node in apps:
         words.append(f"app {apps[node.node]}")
     if not node.reachable:
         words.append("does not answer")
     if restarts := sum(node.restarts.values()):
-        words.append(f"{restarts:,} actor restart{'s' * (restarts != 1)}")
+        words.append(count(restarts, "actor restart"))
     unready = [one for one in snapshot.status.unready if one.node == node.node]
     words += [one.readiness.describe(one.pool, details=context.person.sees) for one in unready]
     outliers = [one for one in snapshot.status.outliers if one.node == node.node]
@@ -122,10 +116,9 @@ def _row(context: PageContext, node: NodeView, jobs: Sequence[RunningView], reco
     tag = ", ".join(word for word, true in (("leads", node.leader), ("draining", node.draining),
                                             ("runs one job alone", node.isolating), ("not ready", bool(unready)),
                                             *{one.state: True for one in outliers}.items()) if true)
-    order = COMMANDS["undrain" if node.draining else "drain"]
     return NodeListRow(
         node.node, tag, "; ".join(words), f"{held:,} of {node.slots:,}", _area(context, node.node, node.slots),
-        (order.ask({"node": node.node}),) if context.may(order.role) else (),
+        buttons(context, ["undrain" if node.draining else "drain"], {"node": node.node}),
         tuple(_run(context, job, records[job.id]) for job in jobs[:JOBS_MAX] if job.id in records))
 
 

@@ -5,33 +5,37 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, TypeVarTuple
 from urllib.parse import unquote, urlencode
 from zoneinfo import ZoneInfo
 
+from callboard.core.errors import QueueError
 from callboard.core.monitoring.rollups import HOUR, SCALES
+from callboard.web.bulk import Task, Tasks
 from callboard.web.job_texts import CALL_MAX, line_of
 from callboard.web.redaction import HIDDEN, Masks, redacted
 from callboard.web.request_origin import RequestOrigin
 from callboard.web.snapshot import Snapshot, read_snapshot
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from datetime import tzinfo
 
     from starlette.requests import Request
 
     from callboard.client import Client
-    from callboard.core.messages import Message
+    from callboard.core.messages import Done, Message
     from callboard.core.monitoring.rollups import Period, Scale
+    from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
     from callboard.web.access import Person, Role
-    from callboard.web.bulk import Tasks
     from callboard.web.failed import Group
     from callboard.web.job_texts import Line
     from callboard.web.reads import Round
     from callboard.web.snapshot import Kept
 
+T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
 _ZONE_MAX: Final = 64
 
 
@@ -117,9 +121,17 @@ class PageContext:
         """The cluster snapshot that all viewers share."""
         return self.reads.get("snapshot", lambda: read_snapshot(self.client, self.kept))
 
-    def order(self, message: Message) -> None:
+    def read(self, function: Callable[[JobStore, *Arguments], T], *arguments: *Arguments) -> T:
+        """Return `function(store, *arguments)`, which is called once for all viewers."""
+        return self.reads.get((function, *arguments), lambda: function(self.client.store, *arguments))
+
+    def when(self, ms: int) -> str:
+        """Format a time in the user's zone, with its date unless that is today."""
+        return self.times.day(ms, self.now.now_ms)
+
+    def order(self, message: Message) -> Done:
         """Run an admin command on behalf of the user. Raises QueueError."""
-        self.client.order(message, by=self.person.name)
+        return self.client.order(message, by=self.person.name)
 
     def many(self, title: str, commands: Sequence[tuple[Message, int]]) -> None:
         """Run commands, each paired with its job count, as a bulk task.
@@ -129,7 +141,7 @@ class PageContext:
         if len(commands) == 1 and commands[0][1] == 1:
             self.order(commands[0][0])
         elif commands:
-            self.tasks.start(title, self.person.name, commands)
+            self.tasks.begin(Task(title, self.person.name, sum(jobs for _, jobs in commands)), commands)
 
     @property
     def masks(self) -> Masks:
@@ -161,6 +173,13 @@ def scale_of(context: PageContext) -> Scale:
 
 def period_of(context: PageContext, scale: Scale | None = None, last: int | None = None) -> Period:
     """Read a period, by default at the URL's scale and up to the last complete minute. Raises StoreUnavailable."""
-    chosen = scale or scale_of(context)
-    return context.reads.get(("period", chosen.name, last),
-                             lambda: context.kept.periods.read(context.client.store, chosen, last))
+    return context.read(context.kept.periods.read, scale or scale_of(context), last)
+
+
+def node_events(context: PageContext, *, job: str = "", event: str = "", last: int) -> list[tuple[int, dict[str, Any]]]:
+    """Return the matching events that the nodes still retain, each with its time in milliseconds."""
+    try:
+        return [(round(datetime.fromisoformat(str(one["time"])).timestamp() * 1_000), one)
+                for one in context.client.events(job=job, event=event, last=last)]
+    except QueueError:  # no node can be reached
+        return []

@@ -8,16 +8,17 @@ from markupsafe import Markup
 
 from callboard.core.errors import NotFound
 from callboard.core.limits.waiter_counts import Names, narrowed
+from callboard.core.monitoring.attention import Stuck, jobs_wait
+from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.records import JobState
-from callboard.core.text.printable import span
+from callboard.core.text.printable import count, span
 from callboard.status import blocked_queues, stuck_of
 from callboard.web import charts
 from callboard.web.access import Role
 from callboard.web.axis import recent_commands
-from callboard.web.commands import COMMANDS, Ask
+from callboard.web.commands import COMMANDS, Ask, buttons
 from callboard.web.upcoming import (
-    MINUTE_MS,
     SOON_MINUTES,
     describe_stop,
     empties,
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from callboard.core.limits.waiter_counts import TenantWait
-    from callboard.core.monitoring.attention import Stuck
     from callboard.core.monitoring.forecast import Pace
     from callboard.core.monitoring.minutes import QueueLine
     from callboard.core.monitoring.waiting import Wait
@@ -75,10 +75,9 @@ def listed(context: PageContext) -> dict[str, Any]:
 
 def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> ListRow:
     text = outlook(context.now, queue, reason, lambda minutes: empty_at(context, minutes))
-    return ListRow(queue.queue, waiting_text(queue), context.now.age(queue.waits.since_ms), queue.busy if queue.slots
-                   else "",
-               f"{queue.failed:,}" if queue.failed else "",
-               text or ("paused" if queue.paused else "; ".join(queue.apart)), held=reason is not None)
+    return ListRow(queue.queue, waiting_text(queue), context.now.age(queue.waits.since_ms),
+                   queue.busy if queue.slots else "", f"{queue.failed:,}" if queue.failed else "",
+                   text or ("paused" if queue.paused else "; ".join(queue.apart)), held=reason is not None)
 
 
 class ForecastRow(NamedTuple):
@@ -114,14 +113,6 @@ class Choice(NamedTuple):
     now: bool
 
 
-class Details(NamedTuple):
-    """The data read only for one queue's page."""
-
-    counts: QueueCounts
-    running: Sequence[JobRecord]
-    nexts: Sequence[JobRecord]
-
-
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables. Raises NotFound."""
     snapshot = context.now
@@ -135,7 +126,7 @@ def page(context: PageContext) -> dict[str, Any]:
     queue = snapshot.queue(name)
     if queue is None:
         raise NotFound(f"there is no queue {name[:200]!r}")
-    details: Details = context.reads.get(("queue", name), lambda: _read(context, name))
+    counts, running, nexts = context.reads.get(("queue", name), lambda: _read(context, name))
     reason = blocked_queues(snapshot.status).get(name)
     pools = [(node.node, pool) for node in snapshot.status.nodes for pool in node.pools if name in pool.queues]
     line, fast = snapshot.history.queue(name), pace_of(snapshot, name)
@@ -145,29 +136,30 @@ def page(context: PageContext) -> dict[str, Any]:
         "sentence": _sentence(context, queue, reason, minutes), "tenants": _tenants(context, queue),
         "under": _under(context, line, pools) + _hours(queue) + _needs(context, queue),
         "rows": _rows(context, queue, line, fast, minutes, pools),
-        "choices": _choices(context, queue, fast, [pool.slots for _, pool in pools]), "depth": details.counts.max_depth,
-        "aging": details.counts.aging_s, "actions": _actions(context, queue),
+        "choices": _choices(context, queue, fast, [pool.slots for _, pool in pools]), "depth": counts.max_depth,
+        "aging": counts.aging_s, "actions": _actions(context, queue),
         "ordered": ", ".join(f"{slots:,} on {'each node' if node == '*' else node}" for node, slots in
                              sorted(queue.ordered.items())), "unscale": COMMANDS["unscale"].ask({"queue": name}),
-        "running": [context.line(one, _since(context, one)) for one in details.running],
-        "nexts": [context.line(one, _waits(context, one)) for one in details.nexts],
+        "running": [context.line(one, _since(context, one)) for one in running],
+        "nexts": [context.line(one, f"waits {snapshot.age(one.due_ms)}") for one in nexts],
         "commands": recent_commands(context, name),
     }
 
 
-def _read(context: PageContext, name: str) -> Details:
+def _read(context: PageContext, name: str) -> tuple[QueueCounts, Sequence[JobRecord], Sequence[JobRecord]]:
+    """Return a queue's counts, and its first running and ready jobs."""
     store = context.client.store
     (counts,) = store.counts([name])
     begun = [job.id for job in context.now.status.running if job.queue == name][:SHOWN]
     running = store.records(begun) if begun else ()
-    return Details(counts, running, store.in_order(JobState.READY, name, SHOWN).jobs)
+    return counts, running, store.in_order(JobState.READY, name, SHOWN).jobs
 
 
 def _tenants(context: PageContext, queue: QueueView) -> tuple[TenantWait, ...]:
     """Return the tenants whose jobs wait for their turn in this queue, or for a key that its jobs wait for."""
     if not queue.waits.limit.jobs:
         return ()
-    waits = context.reads.get("key waits", lambda: key_waits(context.client.store))
+    waits = context.read(key_waits)
     keys = set(map(Names(waits.keys.rows.values()).of, queue.waits.keys))
     return narrowed(waits.tenants or (), lambda part: part.queue == queue.queue or part.key in keys)
 
@@ -180,7 +172,7 @@ def _names(queues: Sequence[QueueView], name: str) -> list[str]:
 def _actions(context: PageContext, queue: QueueView) -> list[Ask]:
     fields = {"queue": queue.queue, "jobs": str(max(0, queue.ready + queue.delayed))}
     names = ["resume" if queue.paused else "pause", *(["purge"] if queue.ready + queue.delayed > 0 else [])]
-    return [COMMANDS[name].ask(fields) for name in names if context.may(COMMANDS[name].role)]
+    return buttons(context, names, fields)
 
 
 def _sentence(context: PageContext, queue: QueueView, reason: Stuck | None, minutes: float | None) -> str:
@@ -189,11 +181,11 @@ def _sentence(context: PageContext, queue: QueueView, reason: Stuck | None, minu
     if queue.paused:
         return f"{queue.queue} is paused, and nothing waits in it."
     due = queue.waits.due
-    wait = f"{due:,}{' or more' * queue.waits.limit.at_least} job{'s' * (due != 1)} wait{'s' * (due == 1)}"
+    wait = jobs_wait(due, at_least=queue.waits.limit.at_least)
     if queue.hours and queue.closed:
         return f"{queue.queue} is {queue.hours.brief}{f'; {wait}' if due else ''}."
     if not due:
-        runs = f"; {queue.running:,} job{'s' * (queue.running != 1)} run{'s' * (queue.running == 1)}"
+        runs = f"; {count(queue.running, 'job')} run{'s' * (queue.running == 1)}"
         waits = f"In {queue.queue}, {' and '.join(queue.apart)}" if queue.apart else f"Nothing waits in {queue.queue}"
         return f"{waits}{runs if queue.running else ''}."
     some = f", {queue.waits.limit.jobs:,} of them" if queue.ready else ""
@@ -229,7 +221,7 @@ def _under(context: PageContext, line: QueueLine, pools: Sequence[tuple[str, Poo
         return "No node serves it: start one with --queue, or wait for one."
     slots, nodes = sum(pool.slots for _, pool in pools), sorted({node for node, _ in pools})
     where = f"on {nodes[0]}" if len(nodes) == 1 else f"on {len(nodes):,} nodes"
-    text = f"{slots:,} slot{'s' * (slots != 1)} {where}"
+    text = f"{count(slots, 'slot')} {where}"
     done = sum(line.ended)
     if done and all(len(pool.queues) == 1 for _, pool in pools):
         busy = sum(_busy(context, pools))
@@ -270,7 +262,7 @@ def _rows(context: PageContext, queue: QueueView, line: QueueLine, fast: Pace | 
                     charts.ramp(due, top, SOON_MINUTES, minutes) if due else _NOTHING, worse=queue.grows > 0),
         ForecastRow("Finished", "a minute", f"{rate:,}",
                     charts.bars(line.completed, line.failed, "Finished by the minute"),
-                    f"{new:,} new one{'s' * (new != 1)} a minute" if new else ""),
+                    f"{count(new, 'new one')} a minute" if new else ""),
         ForecastRow("Wait before start", "longest of each minute", snapshot.age(queue.waits.due_since_ms),
                     charts.waits(line.wait_s, "The longest wait of each minute"), "dotted: 1 min", faint=True),
         ForecastRow("Slots busy", "", queue.busy,
@@ -298,8 +290,4 @@ def _choices(context: PageContext, queue: QueueView, fast: Pace | None, slots: S
 
 def _since(context: PageContext, job: JobRecord) -> str:
     since_ms = job.started_ms or job.taken_ms
-    return job.node or "" if since_ms is None else f"{job.node}, {span(max(0, context.now.now_ms - since_ms))}"
-
-
-def _waits(context: PageContext, job: JobRecord) -> str:
-    return f"waits {span(max(0, context.now.now_ms - job.due_ms))}"
+    return job.node or "" if since_ms is None else f"{job.node}, {context.now.age(since_ms)}"

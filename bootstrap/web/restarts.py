@@ -15,6 +15,7 @@ from callboard.core.lifecycle import LIVE
 from callboard.core.messages import CancelJob
 from callboard.core.monitoring.job_filter import JobFilter
 from callboard.core.records import CancelResult
+from callboard.core.text.printable import count
 from callboard.web.access import RefusedError, Role
 from callboard.web.bulk import Task
 from callboard.web.commands import TICKED_MAX, Ask, Command, bring, field
@@ -97,7 +98,7 @@ def _step(fields: Mapping[str, str]) -> str | None:
 
 def _bulk(context: PageContext, fields: Mapping[str, str]) -> Bulk:
     def cancel(job_id: str) -> CancelResult:
-        return CancelResult(context.client.order(CancelJob(job_id), by=context.person.name).count)
+        return CancelResult(context.order(CancelJob(job_id)).count)
 
     return Bulk(context.client.store, _action(fields), cancel, _step(fields), by=context.person.name)
 
@@ -105,7 +106,7 @@ def _bulk(context: PageContext, fields: Mapping[str, str]) -> Bulk:
 def _ask(fields: Mapping[str, str]) -> Ask:
     action, step = _action(fields), _step(fields)
     jobs = 0 if fields.get("job") else len(field(fields, "id").split())
-    label = action.capitalize() + (f" {jobs:,} job{'s' * (jobs != 1)}" if jobs else "")
+    label = action.capitalize() + (f" {count(jobs, 'job')}" if jobs else "")
     start = f" from “{step}”" if step and action != "cancel" else ""
     return Ask(PAGE, label, f"{label}{'' if jobs else ' job ' + field(fields, 'job')}{start}?",
                {name: fields[name] for name in _FIELDS if fields.get(name)}, str(jobs) if jobs > 1 else "",

@@ -5,14 +5,15 @@ from __future__ import annotations
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.monitoring.minutes import DAY_MINUTES, MINUTE_MS
 from callboard.core.scheduling.cron import next_after, parse, zone
 from callboard.core.scheduling.cron_description import in_words
 from callboard.core.scheduling.schedule import tick_job_id
 from callboard.core.text.printable import span
 from callboard.reads.jobs import records_by_id
 from callboard.web import charts
-from callboard.web.commands import COMMANDS, Ask
-from callboard.web.upcoming import MINUTE_MS, next_tick_ms, title_of
+from callboard.web.commands import Ask, buttons
+from callboard.web.upcoming import next_tick_ms, title_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord, ScheduleRow
     from callboard.web.page_context import PageContext
 
-DAY_MINUTES: Final = 1_440
 ROWS_MAX: Final = 500
 TICKS_MAX: Final = 100
 """An entry with more runs per day is drawn as a solid line."""
@@ -44,7 +44,7 @@ class CronRow(NamedTuple):
     yours: str
     there: str
     day: Markup | str
-    actions: tuple[Ask, ...]
+    actions: list[Ask]
 
 
 def page(context: PageContext) -> dict[str, Any]:
@@ -53,7 +53,8 @@ def page(context: PageContext) -> dict[str, Any]:
     entries = context.now.schedules
     nexts = {row.name: next_tick_ms(row, now_ms) for row in entries}
     rows = sorted(entries, key=lambda row: (nexts[row.name] or float("inf"), row.name))[:ROWS_MAX]
-    records: dict[str, JobRecord] = context.reads.get("last runs", lambda: _last_runs(context, rows))
+    last_ids = tuple(tick_job_id(row.name, row.fired_ms) for row in rows if row.fired_ms is not None)
+    records = context.read(records_by_id, last_ids)
     if not rows:
         return {"sentence": "There are no cron entries.", "rows": [],
                 "under": 'Programs add them with callboard.Scheduler, or at the job: @job(cron="0 3 * * *").'}
@@ -63,11 +64,6 @@ def page(context: PageContext) -> dict[str, Any]:
             "under": f"{len(entries):,} entr{'y' if len(entries) == 1 else 'ies'}, in your time; the leader fires each "
                      "tick once.",
             "rows": [_row(context, row, nexts[row.name], records) for row in rows]}
-
-
-def _last_runs(context: PageContext, rows: list[ScheduleRow]) -> dict[str, JobRecord]:
-    ids = [tick_job_id(row.name, row.fired_ms) for row in rows if row.fired_ms is not None]
-    return records_by_id(context.client.store, ids)
 
 
 def _row(context: PageContext, row: ScheduleRow, next_ms: int | None, records: Mapping[str, JobRecord]) -> CronRow:
@@ -83,11 +79,10 @@ def _row(context: PageContext, row: ScheduleRow, next_ms: int | None, records: M
         local = datetime.fromtimestamp(next_ms / 1_000, zone(row.timezone)).strftime("%H:%M")
         there = f"in {span(next_ms - now_ms)}" if yours.endswith(local) else f"{local} there"
     rest = "resume-entry" if row.paused else "pause-entry"
-    names = [name for name in ("run", rest, "remove") if context.may(COMMANDS[name].role)]
     return CronRow(
         title_of(row), last, row.unreadable or in_words(row.cron), row.cron, row.timezone.replace("_", " "),
         yours or ("paused" if row.paused else "never"), there, _day(context, row, next_ms),
-        tuple(COMMANDS[name].ask({"entry": row.name}) for name in names))
+        buttons(context, ["run", rest, "remove"], {"entry": row.name}))
 
 
 def _day(context: PageContext, row: ScheduleRow, next_ms: int | None) -> Markup | str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.monitoring.minutes import MINUTE_MS, History
@@ -11,7 +12,7 @@ from callboard.core.text.printable import span
 from callboard.reads.periods import Periods
 from callboard.web.failed import PAST_MINUTES, Failures
 from callboard.web.redaction import NodeNames
-from callboard.web.stream_tail import StreamTails
+from callboard.web.stream_tail import StreamTail
 
 if TYPE_CHECKING:
 
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
 DUE_MAX: Final = 500
 """The maximum delayed jobs whose due times are shown."""
+_STREAMS_MAX: Final = 32
 _LATE_MINUTES: Final = 3
 """A minute's statistics arrive after it ends, so minutes this recent may still change."""
 
@@ -91,7 +93,7 @@ class Kept:
         self.periods = Periods()
         self.failures = Failures()
         self.task_names = NodeNames()
-        self.streams = StreamTails()
+        self.stream_tail = lru_cache(_STREAMS_MAX)(StreamTail)
         self.few_jobs: tuple[object, Series | None] | None = None
         self.searching = threading.Lock()
 

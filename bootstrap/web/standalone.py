@@ -53,7 +53,7 @@ class Proxies:
     def __init__(self, named: Collection[str]) -> None:
         """Parse addresses, networks (10.0.0.0/8) and host names. Raises InvalidArgument."""
         words = [word for text in named for word in re.split(r"[,\s]+", text) if word]
-        self._names = [word for word in words if _NAME.fullmatch(word) and not _is_network(word)]
+        self._names = [word for word in words if _NAME.fullmatch(word)]
         self._networks = [_network(word) for word in words if word not in self._names]
         self._found: dict[str, tuple[float, frozenset[str]]] = {}
 
@@ -93,15 +93,6 @@ def _address(text: str) -> IPv4Address | IPv6Address | None:
     except ValueError:
         return None
     return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
-
-
-def _is_network(word: str) -> bool:
-    """Return True for an address or a network, even if it also looks like a host name."""
-    try:
-        ip_network(word, strict=False)
-    except ValueError:
-        return False
-    return True
 
 
 def _network(word: str) -> IPv4Network | IPv6Network:
@@ -157,10 +148,14 @@ def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
                               "users who may sign in (--users FILE), or the header in which a proxy names them "
                               "(--user-header)")
     people = Users(Path(users)) if users else None
-    passwords = None
-    if people is not None and not header:
+    role, passwords = str(config.get("web_role") or "read"), None
+    if header:
+        login = _by_proxy(header, people, role)
+    elif people is not None:
         passwords = Passwords(people, [key.strip() for key in config.cluster_key.split(",")])
-    login: Login = passwords.who if passwords else _by_proxy(config, header, people) if header else _as_here(config)
+        login = passwords.who
+    else:
+        login = _as_this_user(role)
     names = ["localhost", socket.gethostname(), host, *_words(config, "web_hosts")]
     seeing = role_of(str(config.get("web_arguments") or "read"))
     installation = installation_of(config.get("web_name"), config.get("web_colour"))
@@ -194,14 +189,10 @@ def beside_node(config: Config) -> Callable[[Node], AbstractContextManager[None]
     return serving
 
 
-def _as_here(config: Config) -> Login:
+def _as_this_user(role: str) -> Login:
     """Return a login that treats every loopback client as the user who started this process."""
-    who = this_user(), _role(config)
+    who = this_user(), role
     return lambda _: who
-
-
-def _role(config: Config) -> str:
-    return str(config.get("web_role") or "read")
 
 
 def _words(config: Config, name: str) -> list[str]:
@@ -209,7 +200,7 @@ def _words(config: Config, name: str) -> list[str]:
     return [word for text in config.get(name) or () for word in text.replace(",", " ").split()]
 
 
-def _by_proxy(config: Config, header: str, people: Users | None) -> Login:
+def _by_proxy(header: str, people: Users | None, role: str) -> Login:
     """Return a login that takes the user's name from a trusted proxy's header."""
 
     def login(request: Request) -> Who:
@@ -224,7 +215,7 @@ def _by_proxy(config: Config, header: str, people: Users | None) -> Login:
                                "send")
         name = names.pop()
         if people is None:
-            return name, _role(config)
+            return name, role
         account = people.find(name)
         if account is None:
             raise RefusedError(f"{printable(name[:BY_MAX])!r} is not in the file of users")

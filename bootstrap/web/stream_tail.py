@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from functools import lru_cache
 from itertools import groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -25,7 +24,6 @@ TEXT_MAX: Final = 20_000
 _VALUE_MAX: Final = 2_000
 _READS_MAX: Final = 8
 """Reads of the store for one view."""
-_JOBS_MAX: Final = 32
 
 
 class Shown(NamedTuple):
@@ -41,9 +39,12 @@ class _Part(NamedTuple):
     is_line: bool
 
 
-class _Tail:
+class StreamTail:
+    """The end of one job's stream."""
+
     def __init__(self, job_id: str) -> None:
-        self.lock = threading.Lock()
+        """Start empty."""
+        self._lock = threading.Lock()
         self._job_id = job_id
         self._reset()
 
@@ -54,20 +55,23 @@ class _Tail:
         self._is_cut = False
 
     def read(self, store: JobStore, masks: Masks) -> Shown:
-        for _ in range(_READS_MAX):
-            (entries,) = store.read_entries([ByIds(DATA, self._cursor.entry_ids())]).entries
-            try:
-                for piece in self._cursor.advance({entry.id: entry.data for entry in entries}):
-                    self._add(piece, masks)
-            except StreamReset:
-                self._reset()
-                continue
-            except CodecError as error:
-                self._reset()
-                return Shown([], f"It can't be shown: {error.message}.")
-            if not self._cursor.is_behind:
-                return self._shown("Only its end is shown; callboard stream prints all of it." if self._is_cut else "")
-        return self._shown("It is long, and still being read.")
+        """Return the end of the stream, without secrets and rolled-back pieces. Raises as the store does."""
+        with self._lock:
+            for _ in range(_READS_MAX):
+                (entries,) = store.read_entries([ByIds(DATA, self._cursor.entry_ids())]).entries
+                try:
+                    for piece in self._cursor.advance({entry.id: entry.data for entry in entries}):
+                        self._add(piece, masks)
+                except StreamReset:
+                    self._reset()
+                    continue
+                except CodecError as error:
+                    self._reset()
+                    return Shown([], f"It can't be shown: {error.message}.")
+                if not self._cursor.is_behind:
+                    return self._shown("Only its end is shown; callboard stream prints all of it."
+                                       if self._is_cut else "")
+            return self._shown("It is long, and still being read.")
 
     def _add(self, piece: Piece, masks: Masks) -> None:
         if piece.rollback:
@@ -97,16 +101,3 @@ class _Tail:
 def _joined(parts: list[_Part]) -> str:
     return "\n".join(("\n" if is_line else "").join(part.text for part in run)
                      for is_line, run in groupby(parts, lambda part: part.is_line))
-
-
-class StreamTails:
-    """The tails of the jobs that were viewed last."""
-
-    def __init__(self) -> None:
-        """Start empty."""
-        self._tail_of = lru_cache(_JOBS_MAX)(_Tail)
-
-    def read(self, store: JobStore, job_id: str, masks: Masks) -> Shown:
-        """Return the end of a job's stream, without secrets and rolled-back pieces. Raises as the store does."""
-        with (tail := self._tail_of(job_id)).lock:
-            return tail.read(store, masks)

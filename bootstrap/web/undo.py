@@ -15,20 +15,19 @@ from callboard.core.messages import DrainNode, StopKey
 from callboard.core.messages.base import message_from
 from callboard.core.monitoring.changes import DEPLOY, ChangeText, change_spec, did_of, some, value_of
 from callboard.core.monitoring.versions import versions_of
+from callboard.core.text.printable import count
 from callboard.web.access import Role
 from callboard.web.commands import Ask, Command, bring, field, number_in
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
 
     from callboard.core.messages import Message
     from callboard.core.monitoring.changes import Changed
     from callboard.core.monitoring.versions import Started
     from callboard.core.ports import JobStore
     from callboard.core.records import SessionView
+    from callboard.web.commands import Fields
     from callboard.web.page_context import Links, PageContext
-
-    Fields = Mapping[str, str]
 
 _KINDS: Final = {kind.__name__: kind for kind in MESSAGES}
 _PLACE: Final = ("at", "span")
@@ -47,7 +46,7 @@ def undo_button(context: PageContext, one: Changed) -> Ask | None:
     place = {name: context.query[name] for name in _PLACE if name in context.query}
     if one.what == DEPLOY:
         version = str(one.fields.get("version"))
-        serving = context.reads.get("serving", lambda: _serving(context.client.store))
+        serving = context.read(_serving)
         new = _with_version(serving, one.about, version)
         return None if not new or one.before is None else _drain_new({
             "app": one.about, "version": version, "nodes": some(new, len(new), 4),
@@ -134,7 +133,7 @@ def _with_version(serving: list[Serving], program: str, version: str) -> list[st
 
 def _drain_new(fields: Fields) -> Ask:
     left = number_in(fields, "left")
-    others = f"{left:,} other node{'s' * (left != 1)} get{'s' * (left == 1)} jobs still." if left else (
+    others = f"{count(left, 'other node')} get{'s' * (left == 1)} jobs still." if left else (
         "No other node is left: nothing starts until one comes under another name, or these get jobs again.")
     return Ask("drain-new", "Drain the new nodes…",
                f"Give the nodes with version {field(fields, 'version')} nothing new: {field(fields, 'nodes')}? What "

@@ -5,16 +5,18 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import InvalidSchedule
+from callboard.core.monitoring.attention import Stuck, jobs_wait
 from callboard.core.monitoring.forecast import Pace, minutes_left, pace
+from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.waiting import Waits
 from callboard.core.scheduling.cron import next_after, parse
 from callboard.core.scheduling.schedule import job_name
+from callboard.core.text.printable import count
 from callboard.status import blocked_queues, long_step_since_ms, queues_behind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.monitoring.attention import Stuck
     from callboard.core.records import ScheduleRow
     from callboard.status import QueueView, Status
     from callboard.web.page_context import PageContext
@@ -22,7 +24,7 @@ if TYPE_CHECKING:
 
 SOON_MINUTES: Final = 30
 """The length of a chart's forecast."""
-MINUTE_MS: Final = 60_000
+_RATE_MINUTES: Final = 5
 
 
 def pace_of(snapshot: Snapshot, queue: str) -> Pace | None:
@@ -40,8 +42,7 @@ def empties(snapshot: Snapshot, queue: QueueView, factor: float = 1.0) -> float 
 
 def empty_at(context: PageContext, minutes: float | None) -> str:
     """Format a time given in minutes from now, or return "" for None."""
-    now_ms = context.now.now_ms
-    return "" if minutes is None else context.times.day(round(now_ms + minutes * MINUTE_MS), now_ms)
+    return "" if minutes is None else context.when(round(context.now.now_ms + minutes * MINUTE_MS))
 
 
 def describe_stop(snapshot: Snapshot, queue: QueueView, at: Callable[[float], str]) -> str:
@@ -57,6 +58,12 @@ def waiting_text(*queues: QueueView) -> str:
     """Format the number of jobs that wait for anything but their due time, or return "" for none."""
     jobs = sum(one.waits.jobs for one in queues)
     return f"{jobs:,}{'+' * any(one.waits.at_least for one in queues)}" if jobs else ""
+
+
+def rate_text(completed: Sequence[int]) -> str:
+    """Format the mean of the last minutes' completed jobs, or return "" for none."""
+    mean = round(sum(completed[-_RATE_MINUTES:]) / _RATE_MINUTES)
+    return f"{mean:,}" if mean else ""
 
 
 def outlook(snapshot: Snapshot, queue: QueueView, reason: Stuck | None, at: Callable[[float], str]) -> str:
@@ -117,7 +124,7 @@ def _longest_backlog(snapshot: Snapshot, at: Callable[[float | None], str]) -> s
         return ""
     ends = at(empties(snapshot, queue))
     until = f" until {ends}" if ends else f", and {queue.grows:,} more each minute" if queue.grows else ""
-    return f" {queue.queue} is {queue.waits.due:,} job{'s' * (queue.waits.due != 1)} behind{until}."
+    return f" {queue.queue} is {count(queue.waits.due, 'job')} behind{until}."
 
 
 def _apart(snapshot: Snapshot, at: Callable[[float], str]) -> str:
@@ -133,8 +140,7 @@ def _apart(snapshot: Snapshot, at: Callable[[float], str]) -> str:
     for waits, what in (([one.waits.limit for one in keyed], Waits(keys=keys).limits + (f"; {stop}" if stop else "")),
                         ([one.waits.step for one in queues], f"other steps{failed}{longest}")):
         if jobs := sum(one.jobs for one in waits):
-            more = " or more" * any(one.at_least for one in waits)
-            text += f" {jobs:,}{more} job{'s' * (jobs != 1)} wait{'s' * (jobs == 1)} for {what}."
+            text += f" {jobs_wait(jobs, at_least=any(one.at_least for one in waits))} for {what}."
     return text
 
 
@@ -153,6 +159,6 @@ def under(status: Status) -> str:
     if status.leader is None:
         return f"Nothing new starts{f': {status.trouble}' if status.trouble else ' until one does'}."
     busy = min(status.slots, sum(queue.running for queue in status.queues))
-    slots = f"{busy:,} of {status.slots:,} slot{'s' * (status.slots != 1)} {'is' if busy == 1 else 'are'} busy"
+    slots = f"{busy:,} of {count(status.slots, 'slot')} {'is' if busy == 1 else 'are'} busy"
     leads = f"{status.leader} leads {nodes:,} nodes" if nodes > 1 else f"{status.nodes[0].node} is the only node"
     return f"{leads}; {slots}."

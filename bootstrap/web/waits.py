@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from callboard.core.durable.primitives import WORDING
 from callboard.core.durable.sleepers import describe_asleep, wakes_ms
 from callboard.core.durable.steps import WaitKind
-from callboard.web.commands import ANSWERS, COMMANDS
+from callboard.web.commands import ANSWERS, buttons
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -25,28 +25,23 @@ class Question(NamedTuple):
     actions: Sequence[Ask]
 
 
-def answers(context: PageContext, one: Sleeper, name: str, flow: str = "") -> list[Ask]:
-    """Return an event's yes and no buttons, if the user may send it. `flow` is the workflow page to return to."""
-    if not context.may(COMMANDS["send"].role):
-        return []
-    return [COMMANDS["send"].ask({"job": one.job.id, "event": name, "answer": word, "flow": flow}) for word in ANSWERS]
-
-
 def question(context: PageContext, one: Sleeper, name: str, who: str, flow: str = "") -> Question:
-    """Return the sentence and the buttons for one of the events that a job waits for."""
+    """Return the sentence and the buttons for an awaited event. `flow` is the workflow page to return to."""
     if len(one.waits) == 1:
         sentence = describe_asleep(one, context.now.now_ms, who, hints=False)[1]
     else:
         until_ms = next(each.until_ms for each in one.waits if (each.what, each.name) == (WaitKind.EVENT, name))
-        end = "" if until_ms is None else f" until {context.times.day(until_ms, context.now.now_ms)}"
+        end = "" if until_ms is None else f" until {context.when(until_ms)}"
         sentence = f"{who} waits for the event {name}{end}"
-    return Question(f"{sentence}.", answers(context, one, name, flow))
+    fields = {"job": one.job.id, "event": name, "flow": flow}
+    answers = [button for word in ANSWERS for button in buttons(context, ["send"], {**fields, "answer": word})]
+    return Question(f"{sentence}.", answers)
 
 
 def until(context: PageContext, job: JobRecord) -> str:
     """Format a sleeping job's latest wake-up time, or return "" if it has none."""
     at_ms = wakes_ms(job)
-    return "" if at_ms is None else context.times.day(at_ms, context.now.now_ms)
+    return "" if at_ms is None else context.when(at_ms)
 
 
 def brief(context: PageContext, one: Sleeper) -> str:

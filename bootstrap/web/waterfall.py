@@ -161,7 +161,7 @@ def _row(context: PageContext, job: JobRecord, step: HistoryStep, lane: Markup) 
     is_open = context.query.get("step") == view.name
     arguments = preview(view.arguments, PREVIEW_MAX, context.person.masks) if view.arguments and sees else {}
     values = [("Arguments", _text(arguments) if sees else HIDDEN)] if view.arguments else []
-    until = context.times.day(entry.until_ms, context.now.now_ms) if entry.until_ms else ""
+    until = context.when(entry.until_ms) if entry.until_ms else ""
     summary, result = describe_entry(entry, job, until), None
     if entry.has_value or entry.state == "done":
         result = _result(context, job, view, is_whole=is_open) if sees else HIDDEN

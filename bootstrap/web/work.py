@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.cluster.command_check import REASON_MAX, check_key_name
 from callboard.core.errors import InvalidArgument
 from callboard.core.limits.wait_reason import HoldReason, describe_limit
+from callboard.core.monitoring.attention import jobs_wait
 from callboard.core.monitoring.changes import some
 from callboard.core.monitoring.forecast import growth, key_pace, minutes_left
 from callboard.core.monitoring.job_types import (
@@ -62,7 +63,7 @@ def page(context: PageContext) -> dict[str, Any]:
 
 
 def _wait(jobs: int, *, at_least: bool = False) -> str:
-    return f"{jobs:,}{' or more' * at_least} job{'s' * (jobs != 1)} wait{'s' * (jobs == 1)}" if jobs else "No job waits"
+    return jobs_wait(jobs, at_least=at_least) if jobs else "No job waits"
 
 
 def _clause(uses: KeyUses) -> str:
@@ -102,7 +103,7 @@ def _toast(context: PageContext, uses: KeyUses) -> tuple[str, Ask | None] | None
 
 def _of_key(context: PageContext, name: str) -> dict[str, Any]:
     check_key_name(name)
-    one = context.reads.get(("key", name), lambda: one_key(context.client.store, name))
+    one = context.read(one_key, name)
     view, keys = one.view, one.keys
     own, row = own_stop(name, keys), keys.rows.get(name)
     stopped = f", which is stopped {until(context, view.stop, keys.now_ms)}" if view.stop else ""

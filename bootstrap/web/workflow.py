@@ -9,14 +9,14 @@ from callboard.core.durable.sleepers import is_asleep
 from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.records import JobState
-from callboard.core.text.printable import first_line, span
+from callboard.core.text.printable import count, first_line, span
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import Stage, plan_of, stages
 from callboard.reads.jobs import records_by_id, shown_result, view_of
 from callboard.reads.sleepers import sleepers_in, step_name_of
 from callboard.reads.workflows import is_flow
 from callboard.web import approvals, family, graph, waits
-from callboard.web.commands import COMMANDS, Ask, step_label
+from callboard.web.commands import Ask, buttons, step_label
 from callboard.web.job_texts import value_text
 
 if TYPE_CHECKING:
@@ -74,13 +74,13 @@ class StepListRow(NamedTuple):
     jobs: str
     took: str
     summary: str
-    actions: tuple[Ask, ...]
+    actions: list[Ask]
 
 
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables. Raises NotFound."""
     flow_id = context.query.get("id", "")
-    found = context.reads.get(("flow", flow_id), lambda: _read(context.client.store, flow_id))
+    found = context.read(_read, flow_id)
     if found is None:
         raise NotFound(f"no workflow has the id {flow_id[:200]!r}; it may have been purged, forgotten or pruned")
     if name := context.query.get("step"):
@@ -184,8 +184,8 @@ def _under(context: PageContext, found: Details) -> str:
     done, going, steps = len(_in(found, Stage.DONE)), len(_in(found, Stage.OPEN)), len(found.stages)
     end_ms = found.root.finished_ms or context.now.now_ms
     under_way = f", {going:,} {'is' if going == 1 else 'are'} under way" if going else ""
-    return (f"{done:,} of {steps:,} step{'s' * (steps != 1)} {'is' if done == 1 else 'are'} done{under_way}; pushed "
-            f"{context.times.day(found.root.pushed_ms, context.now.now_ms)}, "
+    return (f"{done:,} of {count(steps, 'step')} {'is' if done == 1 else 'are'} done{under_way}; pushed "
+            f"{context.when(found.root.pushed_ms)}, "
             f"{span(max(0, end_ms - found.root.pushed_ms))} {'in all' if found.root.finished_ms else 'ago'}.")
 
 
@@ -199,7 +199,7 @@ def _actions(context: PageContext, found: Details) -> list[Ask]:
     failed = [step.name for step in found.plan.steps if _to_retry(found, step)]
     fields = {"flow": found.root.id, "step": failed[0] if len(failed) == 1 else "", "steps": str(len(failed))}
     names = [*(["retry-step"] if failed else []), *(["cancel-flow"] if found.root.state is JobState.WAITING else [])]
-    return [COMMANDS[name].ask(fields) for name in names if context.may(COMMANDS[name].role)]
+    return buttons(context, names, fields)
 
 
 def _failed_with_parent(context: PageContext, found: Details) -> bool:
@@ -222,16 +222,16 @@ def _questions(context: PageContext, found: Details) -> dict[str, Any]:
 def _row(context: PageContext, found: Details, step: StepPlan) -> StepListRow:
     record = found.described.get(step.name)
     several = sum(_to_retry(found, one) for one in found.plan.steps) > 1 and not _failed_with_parent(context, found)
-    retries = several and _to_retry(found, step) and context.may(COMMANDS["retry-step"].role)
+    retries = several and _to_retry(found, step)
     fields = {"flow": found.root.id, "step": step.name, "steps": "1"}
     asleep = None if step.count(At.FAILED) else _sleeper(context, found, step)
     text = waits.brief(context, asleep) if asleep else "" if record is None else _summary(context, step, record)
     return StepListRow(
         step.name, _href(context, found, step), "delayed" if asleep else _state(found, step),
-        _listed(step.after) if step.after else "",
+        _listed(step.after),
         f"{step.count(At.DONE):,} of {len(step.jobs):,}" if step.many else "",
         "" if step.many or record is None else _took(context, record), text,
-        (COMMANDS["retry-step"].ask(fields),) if retries else ())
+        buttons(context, ["retry-step"], fields) if retries else [])
 
 
 def _state(found: Details, step: StepPlan) -> str:
@@ -323,8 +323,7 @@ def _step_page(context: PageContext, found: Details, name: str) -> dict[str, Any
     first = int(start)
     positions = [position for at in _TELLING for position in step.positions(at)][first : first + JOBS_MAX]
     ids = [step.job_id(found.root.id, position) for position in positions]
-    records: Mapping[str, JobRecord] = context.reads.get(("step", found.root.id, name, first),
-                                                         lambda: records_by_id(context.client.store, ids))
+    records = context.read(records_by_id, tuple(ids))
     left = len(step.jobs) - first - len(positions)
     failed = step.count(At.FAILED, At.NEVER)
     return {

@@ -56,7 +56,7 @@ def page(context: PageContext) -> dict[str, Any]:
         raise NotFound(f"no workflow is {chosen[:60]!r}; some are {', '.join(STATES)}")
     after = mark_of(context.query.get("after", "")) if chosen else None
     most = SHOWN_MAX if chosen else FIRST_MAX
-    parts = {name: _part(context, STATES[name], most, after) for name in ([chosen] if chosen else STATES)}
+    parts = {name: context.read(_read, STATES[name], most, after) for name in ([chosen] if chosen else STATES)}
     rows = [_row(context, name, record, part) for name, part in parts.items() for record in part.page.jobs]
     following = parts[chosen].page.next if chosen else None
     return {
@@ -66,10 +66,6 @@ def page(context: PageContext) -> dict[str, Any]:
         "every": SEARCH_EVERY_S, "older": "" if following is None else context.to.page(
             "workflows", state=chosen, after=mark_text(following)),
     }
-
-
-def _part(context: PageContext, state: JobState, most: int, after: PageMark | None) -> Part:
-    return context.reads.get(("flows", state, most, after), lambda: _read(context.client.store, state, most, after))
 
 
 def _read(store: JobStore, state: JobState, most: int, after: PageMark | None) -> Part:

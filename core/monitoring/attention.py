@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -55,48 +55,26 @@ class Stuck(NamedTuple):
         if self.about:
             number = f"{self.jobs:,} " if self.jobs else ""
             return f"{number}job{'s' * (self.jobs != 1)} in {self.queue} {wait} for {self.about}"
-        return f"{self.jobs:,} {self.name} {wait}" if self.name else (
-            f"{self.jobs:,} job{'s' * (self.jobs != 1)} {wait} in {self.queue}")
+        return f"{self.jobs:,} {self.name} {wait}" if self.name else f"{jobs_wait(self.jobs)} in {self.queue}"
 
     @property
     def text(self) -> str:
         """The problem's extent or remedy."""
         if self.kind == "paused":
-            return f"{self.jobs:,} job{'s' * (self.jobs != 1)} wait{'s' * (self.jobs == 1)}"
+            return jobs_wait(self.jobs)
         return REMEDIES.get(self.kind) or f"no node has {self.kind}: start one with such code, or cancel them"
 
 
-class Counted(Protocol):
-    """A queue's counts, from a store or a Status."""
-
-    @property
-    def queue(self) -> str:
-        """Its name."""
-        ...
-
-    @property
-    def ready(self) -> int:
-        """The number of ready jobs."""
-        ...
-
-    @property
-    def delayed(self) -> int:
-        """The number of jobs that are not due yet."""
-        ...
-
-    @property
-    def paused(self) -> bool:
-        """True if the queue is paused."""
-        ...
+def jobs_wait(jobs: int, *, at_least: bool = False) -> str:
+    """Return a clause such as `1 job waits` or `5 or more jobs wait`."""
+    return f"{jobs:,}{' or more' * at_least} {'job waits' if jobs == 1 else 'jobs wait'}"
 
 
-def stuck(counts: Iterable[Counted], unserved: Mapping[str, int], unknown: Iterable[Stuck]) -> list[Stuck]:
-    """List paused queues with waiting jobs, unserved queues and unroutable jobs, largest first."""
-    paused = [Stuck("paused", one.queue, one.ready + one.delayed) for one in counts
-              if one.paused and one.ready + one.delayed]
-    names = {one.queue for one in paused}
-    alone = [Stuck("unserved", queue, jobs) for queue, jobs in unserved.items() if queue not in names]
-    return sorted([*paused, *alone, *unknown], key=lambda one: -one.jobs)
+def stuck(paused: Mapping[str, int], unserved: Mapping[str, int], others: Iterable[Stuck]) -> list[Stuck]:
+    """List paused and unserved queues, given with their waiting jobs, and other problems, largest first."""
+    found = [Stuck("paused", queue, jobs) for queue, jobs in paused.items() if jobs]
+    found += [Stuck("unserved", queue, jobs) for queue, jobs in unserved.items() if not paused.get(queue)]
+    return sorted([*found, *others], key=lambda one: -one.jobs)
 
 
 def held_up(queue: str, waits: Waits, stopped: Iterable[Stopped]) -> list[Stuck]:

@@ -138,12 +138,6 @@ def judge(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS, *, stu
     return "warning" if stuck else "healthy"
 
 
-def health_of(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS,
-              warnings: tuple[StoreWarning, ...] = ()) -> QueueHealth:
-    """Return the status together with its counts."""
-    return QueueHealth(judge(stats, thresholds, stuck=bool(warnings)), stats, warnings)
-
-
 def alerts(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS) -> tuple[Alert, ...]:
     """Return a HealthChecker's alerts: at most one each for failed jobs, backlog and processing."""
     found: list[Alert] = []

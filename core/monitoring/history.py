@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from callboard.core.durable.events import Answer
     from callboard.core.durable.history_format import StepRecord
     from callboard.core.durable.job_warnings import JobWarning
-    from callboard.core.records import JobRecord, RunRecord, Token
+    from callboard.core.records import JobRecord, Token
 
 
 class Entry(NamedTuple):
@@ -161,10 +161,11 @@ def _moments(job: JobRecord) -> Iterator[Moment]:
     for run in job.history:
         yield from _way(run.node, run.token, run.assigned_ms, run.taken_ms, run.started_ms)
         yield Moment(run.ended_ms, run.end, run.node, run.token, run.error)
-    if not _in_history(job.history, job.token):  # the current run, or the one that completed the job
+    is_in_history = any(run.token == job.token for run in job.history)
+    if not is_in_history:  # the current run, or the one that completed the job
         yield from _way(job.node or "", job.token, job.assigned_ms, job.taken_ms, job.started_ms)
     if job.finished_ms is not None:
-        error = None if _in_history(job.history, job.token) and job.error not in {EXPIRED, BEGUN_EXPIRED} else job.error
+        error = None if is_in_history and job.error not in {EXPIRED, BEGUN_EXPIRED} else job.error
         yield Moment(job.finished_ms, job.state.name.lower(), job.node or "", job.token, error)
     elif is_asleep(job):
         if (at_ms := wakes_ms(job)) is not None:
@@ -180,7 +181,3 @@ def _way(
     for at_ms, what in ((assigned_ms, "assigned"), (taken_ms, "taken"), (started_ms, "started")):
         if at_ms:
             yield Moment(at_ms, what, node, token)
-
-
-def _in_history(history: tuple[RunRecord, ...], token: Token | None) -> bool:
-    return any(run.token == token for run in history)

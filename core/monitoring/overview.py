@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.monitoring.attention import BURST_MINUTES
+from callboard.core.monitoring.attention import BURST_MINUTES, jobs_wait
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -64,7 +64,7 @@ def summary(now: Situation) -> str:
         (not is_led, "No node leads" if now.nodes else "No node runs"),
         (now.refused, "A refused job needs a decision" if now.refused == 1 else "Refused jobs need a decision"),
         (now.failed, f"{now.failed:,} {'job has' if now.failed == 1 else 'jobs have'} failed"),
-        (now.waiting and not is_led, f"{now.waiting:,} {'job waits' if now.waiting == 1 else 'jobs wait'}"),
+        (now.waiting and not is_led, jobs_wait(now.waiting)),
         (now.failing and is_led, "Most recent runs failed"),
         (now.unready, f"{now.unready:,} {'node lacks' if now.unready == 1 else 'nodes lack'} worker processes"),
         (now.ejected, f"{now.ejected:,} {'node is' if now.ejected == 1 else 'nodes are'} ejected"),

@@ -7,7 +7,6 @@ import re
 from contextlib import suppress
 from datetime import date, time, timedelta
 from enum import Enum
-from functools import lru_cache
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
@@ -31,13 +30,12 @@ _INT_BITS: Final = 63
 _PASSWORD_MAX: Final = 2_000
 _URL_PASSWORD: Final = re.compile(rf"(://[^/\s:@]{{0,{_NAME_MAX}}}:)[^/\s]{{1,{_PASSWORD_MAX}}}@")
 _PRINTABLE: Final = frozenset({"UUID", "Decimal", "PosixPath", "WindowsPath"})
-_is_named: Final = lru_cache(maxsize=4096)(is_named)
 
 
 def is_secret(name: object, patterns: tuple[str, ...]) -> bool:
     """Return True if a value of this name is masked."""
     text = name[:_NAME_MAX].decode(errors="replace") if isinstance(name, bytes) else name
-    return isinstance(text, str) and _is_named(text[:_NAME_MAX], patterns)
+    return isinstance(text, str) and is_named(text[:_NAME_MAX], patterns)
 
 
 def without_passwords(text: str) -> str:

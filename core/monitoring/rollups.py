@@ -17,7 +17,7 @@ from callboard.core.monitoring.minutes import (
     pool_minute,
     rows_in,
 )
-from callboard.core.monitoring.runs import BUCKET_MAX, Runs, all_runs, commonest, grouped, weightiest
+from callboard.core.monitoring.runs import BUCKET_MAX, Runs, commonest, grouped, weightiest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -67,10 +67,6 @@ class Rollup:
     waiting: dict[str, Waiting] = field(default_factory=dict[str, Waiting])
     keys: dict[str, KeyUse] = field(default_factory=dict[str, KeyUse])
     nodes: dict[str, NodeRuns] = field(default_factory=dict[str, NodeRuns])
-
-    def runs(self, *, name: str | None = None, queue: str | None = None) -> Runs:
-        """Sum the statistics, optionally for one job type, one queue or both."""
-        return all_runs(runs for key, runs in self.jobs.items() if queue in {None, key[0]} and name in {None, key[1]})
 
     def by_name(self) -> dict[str, Runs]:
         """Sum the statistics by job type, over all queues."""
@@ -123,7 +119,12 @@ def by_minute(entries: Iterable[MinuteEntry]) -> tuple[dict[int, Rollup], int]:
     for entry in entries:
         minute = found.get(entry.minute) or Rollup(minutes=1)
         try:
-            {"": _add_leaders, KEYS_PART: _add_keys}.get(entry.part, _add_pools)(minute, entry.data)
+            if not entry.part:
+                minute.led, minute.waiting = 1, dict(leaders_minute(entry.data))
+            elif entry.part == KEYS_PART:
+                minute.keys = keys_in(entry.data)
+            else:
+                _add_pools(minute, entry.data)
         except CodecError:
             unreadable += 1
         else:
@@ -140,14 +141,6 @@ def _add_pools(minute: Rollup, data: bytes) -> None:
             minute.jobs[key].join(runs)
     _add_node(minute, pool.node, NodeRuns(sum(runs.ended for runs in jobs.values()),
                                           sum(runs.raised for runs in jobs.values())))
-
-
-def _add_leaders(minute: Rollup, data: bytes) -> None:
-    minute.led, minute.waiting = 1, dict(leaders_minute(data))
-
-
-def _add_keys(minute: Rollup, data: bytes) -> None:
-    minute.keys = keys_in(data)
 
 
 def keys_in(data: bytes) -> dict[str, KeyUse]:

@@ -188,9 +188,9 @@ def read_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int,
     for job in (*_passed_over(store, counts, heads, now_ms), *_unseen(store, counts, counted, heads)):
         wait_list = job.queue if job.state is JobState.READY else job.list_name
         heads.setdefault(wait_list, []).append(Waiter(job.id, job.queue, job.position, job.due_ms, None))
-    unroutable: dict[str, int] = {}
+    unroutable = Counter[str]()
     for group in store.unroutable_jobs().groups if steps_cut or limits_cut else ():
-        unroutable[group.queue] = unroutable.get(group.queue, 0) + group.jobs
+        unroutable[group.queue] += group.jobs
     return waits_of(counts,
                     ListSnapshot(now_ms, counted, heads, later, unroutable, _failed_flows(store, stepped, heads)))
 

@@ -202,7 +202,7 @@ def _waiting(job: JobRecord, around: WaitContext) -> Reason:
         return Reason("fork", "it is a fork whose steps are still being copied. If that was interrupted, repeat the "
                               "fork with this id, or the same `fork --all`; or cancel this job")
     if around.waiting is not None and resting_queue(around.waiting.wait_list) is not None:
-        return _BY_STATE[JobState.READY](job, around)  # only its queue blocks it
+        return _ready(job, around)  # only its queue blocks it
     if around.waiting is None:
         remedy, flow = around.remedy, flow_of(job.id)
         beyond_flow = remedy is not None and (remedy.compensated or flow_of(remedy.retry.id) != flow)
@@ -216,19 +216,15 @@ def _waiting(job: JobRecord, around: WaitContext) -> Reason:
 def _unroutable(job: JobRecord, around: WaitContext) -> Reason:
     """Explain an unroutable job, which waits for a node that defines it."""
     serving = [view for view in around.sessions if serves(view, job.queue)]
-    if not serving:
-        reason = _unserved(job, around)
-        if reason is not None:
-            return reason
+    if not serving and (reason := _unserved(job, around)):
+        return reason
     need = awaited(job)
     group = UnroutableGroup(job.queue, job.name, job.list_name, 1, need=need)
     knowing = [view for view in serving if takes(around.unroutable, view.session, group)]
     if not knowing:
         return _missing(job, missing(around.unroutable, serving, group), _nodes(serving), need)
-    for check in (_paused, _outside_hours, _no_leader):
-        reason = check(job, around)
-        if reason is not None:
-            return reason
+    if reason := _paused(job, around) or _outside_hours(job, around) or _no_leader(job, around):
+        return reason
     if all(view.draining for view in knowing):
         return Reason("draining", f"every node that knows job {job.name} is draining ({_nodes(knowing)})")
     fault = ("does not know" if job.list_name == unroutable_list(job.queue, job.name) else
@@ -303,7 +299,7 @@ def _no_leader(_job: JobRecord, around: WaitContext) -> Reason | None:
 def _closed(job: JobRecord, around: WaitContext) -> Reason | None:
     """Return a reason if no node that serves the queue accepts new jobs."""
     queue = job.queue
-    serving = [view for view in around.sessions if _slots(view, queue) is not None]
+    serving = [view for view in around.sessions if serves(view, queue)]
     nodes = _open_nodes(job, around)
     if not nodes:
         hint = f"; `callboard drain {serving[0].info.node} --off` gives it jobs again" * around.hints
@@ -315,12 +311,11 @@ def _closed(job: JobRecord, around: WaitContext) -> Reason | None:
 
 
 def _open_nodes(job: JobRecord, around: WaitContext) -> list[SessionView]:
-    return [view for view in around.sessions if not view.draining and _slots(view, job.queue) is not None]
+    return [view for view in around.sessions if not view.draining and serves(view, job.queue)]
 
 
 def _isolated(job: JobRecord, nodes: list[SessionView]) -> Reason:
-    free = [view for view in nodes if not view.held]
-    if free:
+    if not all(view.held for view in nodes):
         return _soon(job)
     held = ", ".join(f"{view.info.node} holds {view.held:,}" for view in nodes[:_NAMES_MAX])
     return Reason("isolated", f"{job.losses} nodes died under it, so it runs alone on a node at first, and no node is "
@@ -351,7 +346,7 @@ def _crowded(job: JobRecord, around: WaitContext, nodes: list[SessionView]) -> R
     if nodes and not any(pool.report.capacity for view in nodes for pool in view.pools if queue in queues_of(pool)):
         return Reason("no_process", f"no worker process that serves queue {queue} is ready ({_nodes(nodes)}): they are "
                                     "starting, or fail to; `callboard status` says which")
-    slots = sum(_slots(view, queue) or 0 for view in nodes)
+    slots = sum(_slots(view, queue) for view in nodes)
     hint = f"; `callboard scale {queue} N` adds slots" * around.hints
     return Reason("no_room", f"all {slots:,} slots that serve queue {queue} are taken ({_nodes(nodes)}), and "
                              f"{around.counts.ready:,} jobs of it are ready, this one among them; they go by priority, "
@@ -392,17 +387,13 @@ def _running(job: JobRecord, around: WaitContext) -> Reason:
                              f"{span(around.now_ms - job.started_ms)} (attempt {job.attempts + 1}){text}")
 
 
-def _slots(view: SessionView, queue: str) -> int | None:
-    """Return the slots of the session's pool that serves the queue, or None if no pool does."""
-    for pool in view.pools:
-        if any(share.queue == queue for share in pool.report.queues):
-            return pool.report.slots
-    return None
+def _slots(view: SessionView, queue: str) -> int:
+    """Return the slots of the session's pool that serves the queue, or 0 if no pool does."""
+    return next((pool.report.slots for pool in view.pools if queue in queues_of(pool)), 0)
 
 
 def _free(view: SessionView, queue: str) -> int:
-    return sum(pool.report.capacity - pool.held for pool in view.pools
-               if any(share.queue == queue for share in pool.report.queues))
+    return sum(pool.report.capacity - pool.held for pool in view.pools if queue in queues_of(pool))
 
 
 def _because(job: JobRecord) -> str:

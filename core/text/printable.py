@@ -76,6 +76,11 @@ def fitted(text: str, width: int) -> str:
     return text if len(text) <= width else truncated(text, max(0, width - 1))
 
 
+def count(number: int, thing: str, things: str = "") -> str:
+    """Format a count, such as `1 job` or `2 jobs`. `things` is an irregular plural."""
+    return f"{number:,} {thing if number == 1 else things or thing + 's'}"
+
+
 def first_names(names: Sequence[str], limit: int) -> str:
     """List the first names and count the others, as in `a, b and 3 more`."""
     more = len(names) - limit

@@ -133,7 +133,7 @@ def test_the_leader_folds_the_minutes_that_are_over(bench):
     node.tell("dispatcher", MinuteDue())
     eventually(lambda: read_folded(bench.store).until > minute, 10.0, "the fold")
     bench.store.apply_changes([Change([Sweep("minute")])])
-    assert read_period(bench.store, HOUR).total.runs(name="work").completed == 7
+    assert read_period(bench.store, HOUR).total.by_name()["work"].completed == 7
 
 
 def test_minute_omits_error_kinds_with_a_payload_key():
@@ -145,5 +145,5 @@ def test_minute_omits_error_kinds_with_a_payload_key():
     pool.count("q", "charge", OutcomeKind.FAILED, 1, "CardStolen")
     pool.end(1, None)
     (entry,) = store.minutes(MINUTE, MINUTE)
-    assert (b"CardStolen" in entry.data, by_minute([entry])[0][MINUTE].runs(name="charge").failed) == (False, 1)
+    assert (b"CardStolen" in entry.data, by_minute([entry])[0][MINUTE].by_name()["charge"].failed) == (False, 1)
     store.close()

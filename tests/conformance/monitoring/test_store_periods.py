@@ -5,6 +5,7 @@ from storekit import Rig
 
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.monitoring.rollups import DAY, HOUR, SCALES, WEEK, KeyUse
+from callboard.core.monitoring.runs import all_runs
 from callboard.core.monitoring.stored_periods import PERIOD, fold, read_folded
 from callboard.reads.periods import Periods, read_period
 
@@ -39,9 +40,10 @@ def test_each_scale_has_the_same_sums_before_and_after_the_fold(rig: Rig):
     pasts.fold_all(rig.store)
     assert {name: read_period(rig.store, scale) for name, scale in SCALES.items()} == unfolded
     hour, day, week = unfolded.values()
-    assert [one.total.runs().completed for one in (hour, day, week)] == [200, 660, 668]
-    assert [one.total_before.runs().completed for one in (hour, day, week)] == [8, 8, 0]
-    assert (day.total.runs(name="charge").failures, day.total.runs().took_s) == ({"Timeout": 66}, 363.0)
+    assert [all_runs(one.total.jobs.values()).completed for one in (hour, day, week)] == [200, 660, 668]
+    assert [all_runs(one.total_before.jobs.values()).completed for one in (hour, day, week)] == [8, 8, 0]
+    assert day.total.by_name()["charge"].failures == {"Timeout": 66}
+    assert all_runs(day.total.jobs.values()).took_s == 363.0
     assert (day.total.keys, day.total.waiting["pay"].ready, day.total.minutes) == ({"stripe": (99, 5)}, 7, 33)
     assert hour.before[hour.step_of(now - 5)].nodes == {"a": (5, 1), "b": (5, 1)}
 
@@ -51,7 +53,8 @@ def test_a_step_that_is_folded_in_parts_counts_each_minute_once(rig: Rig):
         rig.clock.advance(37 * 60.0)
         work(rig, range(now_minute(rig) - 37, now_minute(rig), 6), nodes="a")
         pasts.fold_all(rig.store)
-    assert [read_period(rig.store, scale).total.runs().completed for scale in (DAY, WEEK)] == [560, 560]
+    for scale in (DAY, WEEK):
+        assert all_runs(read_period(rig.store, scale).total.jobs.values()).completed == 560
 
 
 def test_of_two_leaders_one_folds(rig: Rig):
@@ -67,10 +70,10 @@ def test_rollups_are_read_once_from_few_entries(rig: Rig):
     pasts.fold_all(rig.store)
     store, periods = Counted(rig.store), Periods()
     unfolded = 1 + 2 * 6
-    assert periods.read(store, WEEK).total.runs().completed == 2_000
+    assert all_runs(periods.read(store, WEEK).total.jobs.values()).completed == 2_000
     assert store.read <= unfolded + 14 + 4
     store.read = 0
-    assert periods.read(store, WEEK).total.runs().completed == 2_000
+    assert all_runs(periods.read(store, WEEK).total.jobs.values()).completed == 2_000
     assert store.read == unfolded
 
 
@@ -96,5 +99,5 @@ def test_unreadable_entries_are_reported_as_skipped(rig: Rig):
     rig.store.apply_changes([Change([Put(PERIOD, f"hour:{now - 9}", b"\xc1", "hour", now - 9)])])
     rig.store.record_minute("odd", 120_000, b"\x01")
     hour = read_period(rig.store, HOUR)
-    assert (hour.total.runs().completed, hour.left_out) == (
+    assert (all_runs(hour.total.jobs.values()).completed, hour.left_out) == (
         20, ("History entries that can't be read are left out: 2.",))

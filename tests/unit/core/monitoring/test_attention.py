@@ -5,22 +5,17 @@ from __future__ import annotations
 import pytest
 
 from callboard.core.monitoring.attention import Stuck, burst, stuck
-from callboard.core.records import QueueCounts
-
-
-def counts(queue, ready=0, delayed=0, *, paused=False):
-    return QueueCounts(queue, delayed, ready, 0, 0, 0, 0, 0, paused=paused)
 
 
 def test_a_paused_queue_calls_only_while_jobs_wait_in_it():
-    assert stuck([counts("idle", paused=True), counts("busy", 5)], {}, []) == []
-    (one,) = stuck([counts("exports", 20, 3, paused=True)], {}, [])
+    assert stuck({"idle": 0}, {}, []) == []
+    (one,) = stuck({"exports": 23}, {}, [])
     assert (one.what, one.text) == ("exports is paused", "23 jobs wait")
 
 
 def test_a_queue_calls_once_and_the_most_jobs_come_first():
     unknown = Stuck("unknown_job", "search", 12, "reindex@2")
-    found = stuck([counts("exports", 1, paused=True)], {"exports": 1, "old": 40}, [unknown])
+    found = stuck({"exports": 1}, {"exports": 1, "old": 40}, [unknown])
     assert [(one.kind, one.queue) for one in found] == [
         ("unserved", "old"), ("unknown_job", "search"), ("paused", "exports")]
     assert found[1].what == "12 reindex@2 wait"

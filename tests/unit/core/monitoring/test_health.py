@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.monitoring.health import QueueHealth, QueueStats, Thresholds, alerts, health_of, judge, stats_of
+from callboard.core.monitoring.health import QueueStats, Thresholds, alerts, judge, stats_of
 from callboard.core.records import QueueCounts
 
 
@@ -18,7 +18,6 @@ def stats(failed=0, pending=0, processing=0):
 )
 def test_more_than_a_hundred_failed_is_a_warning_more_than_a_thousand_critical(failed, status):
     assert judge(stats(failed)) == status
-    assert health_of(stats(failed)) == QueueHealth(status, stats(failed))
 
 
 def test_jobs_that_no_node_can_run_are_a_warning_at_least():

@@ -79,8 +79,9 @@ def test_names_are_bounded_and_sums_stay(width: int):
     assert len(data) <= REPORT_MAX_BYTES
     assert {"slow", "broken"} < again.by_name().keys()
     assert max(map(len, (again.by_name(), again.keys, again.waiting))) <= NAMES_MAX + 1
-    assert (again.runs().completed, again.runs().took_s) == (100 * (COUNTED_MAX + 50) + 1, 50.0)
-    errors = again.runs(name="broken").errors
+    total = all_runs(again.jobs.values())
+    assert (total.completed, total.took_s) == (100 * (COUNTED_MAX + 50) + 1, 50.0)
+    errors = again.by_name()["broken"].errors
     assert (len(errors), sum(errors.values())) == (KINDS_MAX + 1, KINDS_MAX + 60)
     assert (sum(use.began for use in again.keys.values()), again.waiting[OTHERS].wait_s) == (500, 7)
 
@@ -92,7 +93,7 @@ GOOD = ["q", "a", [1, 0, 0, 0, 5], [3, 1], {}, {}]
     (0, 1), (2, [1, 0]), (2, [1, 0, 0, 0, -5]), (2, [1, 0, 0, 0, 1.5]), (3, [3]), (3, [10**9, 1]), (3, [[], 1]),
     (4, []), (4, {b"E": 1}), (5, {"E": "1"})])
 def test_invalid_job_type_row_is_refused(at: int, value: object):
-    assert unpack(encode([1, 0, [[*GOOD, "newer"]], {}, {}, {}, "newer"])).runs().completed == 1
+    assert all_runs(unpack(encode([1, 0, [[*GOOD, "newer"]], {}, {}, {}, "newer"])).jobs.values()).completed == 1
     with pytest.raises(CodecError):
         unpack(encode([1, 0, [[*GOOD[:at], value, *GOOD[at + 1:]]], {}, {}, {}]))
 
@@ -129,7 +130,7 @@ def test_a_long_run_counts_in_each_minute_and_its_whole_time_at_its_end():
         if end_s == 180.0:
             stopwatch.ended([DONE], [], 130.0)
         stopwatch.lap(end_s)
-        minutes.append(recorded(tally, end_s).runs())
+        minutes.append(all_runs(recorded(tally, end_s).jobs.values()))
     assert [(one.took_s, one.buckets) for one in minutes] == [(20, {}), (60, {}), (10, {bucket_of(90): 1})]
 
 
@@ -138,7 +139,7 @@ def test_run_keeps_its_time_when_a_sample_misses_it_before_its_outcome():
     stopwatch.sample({JOB.token: 1.0}, 1.1)
     stopwatch.sample({}, 9.0)
     stopwatch.ended([DONE], [], 12.0)
-    assert recorded(tally).runs().took_s == 8.0
+    assert all_runs(recorded(tally).jobs.values()).took_s == 8.0
 
 
 @pytest.mark.parametrize(("busy_s", "took_s"), [(0.7, 0.7), (50.0, 1.0)])
@@ -149,7 +150,7 @@ def test_runs_too_short_to_be_seen_share_the_busy_time_that_is_left_over(busy_s:
     stopwatch.sample({assignment.at(2).token: 0.1}, 0.2)
     stopwatch.ended([Completed(JOB.held, 101)], [], 0.6)
     tally.see(0, busy_s)
-    runs = recorded(tally).runs()
+    runs = all_runs(recorded(tally).jobs.values())
     assert (runs.took_s, runs.buckets, quicker_than(runs)) == (took_s, {0: 100, bucket_of(0.5): 1}, "< 5 ms")
 
 
@@ -159,7 +160,7 @@ def test_runs_too_short_to_be_seen_share_the_busy_time_that_is_left_over(busy_s:
 def test_only_a_run_of_the_job_itself_counts_for_its_percentile(step: Step, kind: EndKind, took_s: float, timed: int):
     tally, stopwatch = watch(AssignedRange.of(JOB._replace(step=step)))
     stopwatch.ended([], [RunEnd(JOB.token, kind, duration_s=3.0)], 5.0)
-    runs = recorded(tally).runs()
+    runs = all_runs(recorded(tally).jobs.values())
     assert (runs.took_s, runs.timed) == (took_s, timed)
 
 
