@@ -255,6 +255,8 @@ def test_the_failed_list_is_paged_shown_retried_and_forgotten(place, node):
     assert f"more: callboard failed list --before {ids[1]}" in page.err
     assert ids[0] in place.ok("failed", "list", "--limit", "2", "--before", ids[1])
     assert place.run("failed", "list", "--queue", "emails").out == ""
+    page = place.run("failed", "list", "--queue", "default", "--limit", "2")
+    assert f"more: callboard failed list --queue default --before {ids[1]}" in page.err
     text = place.ok("failed", "show", ids[0])
     for part in ("error     ValueError: no 0", "argument  text = 'no 0'", "Traceback (most recent call last)",
                  "raise ValueError(text)"):
