@@ -27,9 +27,9 @@ if TYPE_CHECKING:
 
     from callboard.core.definitions.job_spec import JobSpec
 
-_ASK: Final = ("import json, sys; sys.path[:], *asked = json.loads(sys.argv[1]); "
-               "from callboard.cli.celery_apps import answer; answer(*asked)")
-_OF_EACH_APP: Final = "celery.starmap"
+_PROBE: Final = ("import json, sys; sys.path[:], *asked = json.loads(sys.argv[1]); "
+                 "from callboard.cli.celery_apps import answer; answer(*asked)")
+_BUILTIN_TASK: Final = "celery.starmap"
 _STORE: Final = SETTINGS["store"]
 
 
@@ -71,12 +71,12 @@ def with_app_settings(flags: Mapping[str, Any], app_settings: AppSettings, warn:
         {**flags, **{name: value for name, value in app_settings.app.items() if config.get(name) is None}})
 
 
-def disagreement(config: Config, of_django: str | None) -> str:
+def disagreement(config: Config, django_url: str | None) -> str:
     """Return a warning if the node's configured store differs from the Django project's, else ""."""
-    if of_django is None or config.get("store") is None or canonical_url(config.store) == of_django:
+    if django_url is None or config.get("store") is None or canonical_url(config.store) == django_url:
         return ""
     source, masked = config.source("store"), mask_url(config.store)
-    begin = f"{source} names the store {masked}, but by settings.py the Django project pushes to {mask_url(of_django)}"
+    begin = f"{source} names the store {masked}, but by settings.py the Django project pushes to {mask_url(django_url)}"
     if source == _STORE.flag:
         return f"{begin}: this node does not run those tasks; leave {source} out, or set {_STORE.variable} for both"
     return f"{begin}: this node works on the project's; take the store out of {source}"
@@ -84,7 +84,7 @@ def disagreement(config: Config, of_django: str | None) -> str:
 
 def tell_if_overlooked(config: Config, specs: Iterable[JobSpec], warn: Callable[[str], None]) -> None:
     """Warn if a started node has Celery tasks although its app was not consulted for settings."""
-    if any(spec.name == _OF_EACH_APP for spec in specs) and None in (config.get("queues"), config.get("store")):
+    if any(spec.name == _BUILTIN_TASK for spec in specs) and None in (config.get("queues"), config.get("store")):
         warn("none of the modules of --app has the Celery app, so this node does not use its task_default_queue and "
              "task_queues, nor Django's store: name that module too, as in --app proj.celery")
 
@@ -122,7 +122,7 @@ def ask_app(config: Config, *, make_tables: bool) -> AppSettings:
     """Read the app's settings in a subprocess. Raises UsageError."""
     celery = config.get("celery")
     app: Sequence[str] = [celery] if celery else config.get("app")
-    command = [sys.executable, "-P", "-c", _ASK, json.dumps([sys.path, app, make_tables, celery])]
+    command = [sys.executable, "-P", "-c", _PROBE, json.dumps([sys.path, app, make_tables, celery])]
     with subprocess.Popen(  # noqa: S603 - this interpreter, and the node's own app
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
         try:

@@ -51,7 +51,7 @@ class CeleryNode:
         self._options.export()
 
     def beside(self, node: Node) -> AbstractContextManager[None]:
-        """Log how the node treats the app, and stand for beat."""
+        """Log how the node treats the app, and join the election for beat."""
         options = self._options
         node.log.emit(
             "node", "node.celery", app=self._name, hostname=hostname_of(options.node),

@@ -55,7 +55,7 @@ def import_tasks(*, broker: str, names: Sequence[str], unacked: bool, timeout_s:
         transfer.ask_workers(timeout_s)
         if unacked:
             transfer.restore_unacked()
-        code = _carry_out(transfer, {"workers": transfer.workers}, as_json=as_json)
+        code = _run_transfer(transfer, {"workers": transfer.workers}, as_json=as_json)
     if transfer.workers:
         hint(printable(f"Workers keep their ETA and prefetched tasks. Stop {', '.join(transfer.workers)}, and run this "
                        "again."))
@@ -79,7 +79,7 @@ def export_tasks(*, broker: str, names: Sequence[str], as_json: bool, **flags: A
     with _opened(flags, broker) as (app, connection, store):
         from callboard.celery_broker.switching import Export  # noqa: PLC0415 - needs the extra
 
-        return _carry_out(Export(app, connection, store, names), {}, as_json=as_json)
+        return _run_transfer(Export(app, connection, store, names), {}, as_json=as_json)
 
 
 @contextmanager
@@ -119,7 +119,7 @@ def _opened(flags: Mapping[str, Any], broker: str) -> Generator[tuple[Any, Any, 
         raise Unavailable(f"the broker {mask_url(broker.partition(';')[0])} has failed: {in_words(error)}") from error
 
 
-def _carry_out(transfer: Transfer, more: Mapping[str, object], *, as_json: bool) -> int:
+def _run_transfer(transfer: Transfer, more: Mapping[str, object], *, as_json: bool) -> int:
     """Run a transfer and report it. SIGINT and SIGTERM stop it between two tasks."""
     with (stop_event("SIGINT", "SIGTERM") as stopping, progress("Moving", transfer.total) as advance,
           closing(transfer.run()) as moves):

@@ -31,7 +31,7 @@ def changes(since: float, about: str | None, *, as_json: bool, **flags: Any) -> 
     since_ms = min(since * 1000, KEPT_MS)
     shown = [one for one in found.changes if found.now_ms - one.at_ms <= since_ms and about in {None, one.about}]
     if as_json:
-        echo_json([_plain(one) for one in shown])
+        echo_json([_to_dict(one) for one in shown])
     else:
         for one in shown:
             was = was_of(one, instant)
@@ -42,7 +42,7 @@ def changes(since: float, about: str | None, *, as_json: bool, **flags: Any) -> 
         hint(f"{count(found.unreadable, 'change')} can't be read: another program wrote into the store")
 
 
-def _plain(one: Changed) -> dict[str, Any]:
+def _to_dict(one: Changed) -> dict[str, Any]:
     return {"at_ms": one.at_ms, "at": moment(one.at_ms), "what": one.what, "about": one.about or None,
             "by": one.by or None, "fields": one.fields, "before": one.before, "before_since_ms": one.since_ms,
             "number": one.number, "nodes": one.nodes, "text": words_of(one).text}

@@ -102,10 +102,10 @@ def _target(argument: str | None) -> str:
     return canonical_url(address)
 
 
-def _audit(url: str, what: str, about: str) -> None:
+def _audit(url: str, what: str, subject: str) -> None:
     try:
         with closing(open_store(url, SystemClock())) as store:
-            record(store, Changed(what, about, printable(this_user())))
+            record(store, Changed(what, subject, printable(this_user())))
     except QueueError as error:
         hint(printable(f"it is done, but that is missing in the list of changes: {error.message}"))
 

@@ -43,28 +43,28 @@ def init(folder: str, *, module: str, compose: bool, as_json: bool) -> None:
     if not module.isidentifier() or module in sys.stdlib_module_names:
         raise InvalidArgument(f"--module {module!r}: it has to be a name that Python can import, and not one of "
                               "Python's own modules")
-    place = Path(folder).absolute()
-    place.mkdir(parents=True, exist_ok=True)
-    files = _Files(place)
-    if (place / module).is_dir():
+    path = Path(folder).absolute()
+    path.mkdir(parents=True, exist_ok=True)
+    files = _Files(path)
+    if (path / module).is_dir():
         files.keep(f"{module}/")  # Python would import it, and not a file beside it
     else:
         files.write(f"{module}.py", lambda: starters.MODULE)
-    if read_settings(place, SETTINGS).path is None:
+    if read_settings(path, SETTINGS).path is None:
         files.write(OWN_FILE, lambda: starters.settings(module))
     else:
         files.keep(OWN_FILE, "there are settings already")
-    options = () if module in (read_settings(place, SETTINGS).values.get("app") or ()) else ("--app", module)
+    options = () if module in (read_settings(path, SETTINGS).values.get("app") or ()) else ("--app", module)
     if compose:
         _write_compose(files, options)
     elif LINUX:
-        owner = user_name(place.stat().st_uid)  # a node writes there
+        owner = user_name(path.stat().st_uid)  # a node writes there
         files.write("callboard.service",
-                    lambda: starters.unit(owner, _for_systemd(place), _program(), options, _reads(place)))
+                    lambda: starters.unit(owner, _for_systemd(path), _program(), options, _reads(path)))
     if as_json:
-        echo_json({"folder": str(place), "wrote": files.wrote, "kept": files.kept})
+        echo_json({"folder": str(path), "wrote": files.wrote, "kept": files.kept})
         return
-    _echo_next(place, options, compose=compose)
+    _echo_next(path, options, compose=compose)
 
 
 class _Files:
@@ -144,7 +144,7 @@ def _program() -> str:
 
 def _reads(folder: Path) -> list[str]:
     """Return the real paths of the folder, Python and callboard: uv and pyenv link to Pythons in a home folder."""
-    return [str(Path(place).resolve()) for place in (folder, sys.executable, sys.prefix, sys.base_prefix, __file__)]
+    return [str(Path(path).resolve()) for path in (folder, sys.executable, sys.prefix, sys.base_prefix, __file__)]
 
 
 def _quoted(path: str) -> str:
@@ -152,9 +152,9 @@ def _quoted(path: str) -> str:
     return subprocess.list2cmdline([path]) if WINDOWS else shlex.quote(path)
 
 
-def _echo_next(place: Path, options: Sequence[str], *, compose: bool) -> None:
+def _echo_next(path: Path, options: Sequence[str], *, compose: bool) -> None:
     app = "".join(f" {word}" for word in options)
-    lines = [] if place == Path.cwd() else [(f"cd {_quoted(str(place))}", "")]
+    lines = [] if path == Path.cwd() else [(f"cd {_quoted(str(path))}", "")]
     if compose:
         lines += [("docker compose up --build --detach", "nodes, and their database"),
                   ("docker compose exec node callboard push greet --arg name=Ada", ""),
@@ -165,7 +165,7 @@ def _echo_next(place: Path, options: Sequence[str], *, compose: bool) -> None:
                   ("callboard events", "the job's output")]
         if WINDOWS:
             lines.append(("callboard service install", "to start a node at boot"))
-    wide = max(len(command) for command, _ in lines)
+    width = max(len(command) for command, _ in lines)
     echo("Next:")
     for command, what in lines:
-        echo(printable(f"  {command:<{wide}}  {f'# {what}' if what else ''}".rstrip()))
+        echo(printable(f"  {command:<{width}}  {f'# {what}' if what else ''}".rstrip()))

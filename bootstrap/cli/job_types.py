@@ -46,7 +46,7 @@ def history(span: str, *, as_json: bool, **flags: Any) -> None:
     period = read_period(client_of(Config(flags)).store, SCALES[span])
     types = job_types_of(period)
     if as_json:
-        echo_json(_plain(period, types))
+        echo_json(_to_dict(period, types))
         return
     if types:
         _echo_types(period, types)
@@ -80,14 +80,14 @@ def _echo_keys(period: Period) -> None:
         ], right=numbers, cut={"KEY": 20})
 
 
-def _plain(period: Period, types: list[JobType]) -> dict[str, Any]:
+def _to_dict(period: Period, types: list[JobType]) -> dict[str, Any]:
     """Convert the report to plain data for JSON. A null name stands for all that are not tracked separately."""
     return {
         "span": period.scale.name, "since": instant(period.first * MINUTE_MS),
         "until": instant((period.last + 1) * MINUTE_MS), "minutes": period.total.minutes,
         "compared_with": period.scale.before, "minutes_before": period.total_before.minutes,
         "jobs": [{"name": one.name or None, "queues": list(one.queues), "share": round(one.share, 4),
-                  "a_minute": round(one.a_minute, 3), **_plain_runs(one.runs), "before": _plain_runs(one.before),
+                  "a_minute": round(one.a_minute, 3), **_runs_dict(one.runs), "before": _runs_dict(one.before),
                   "compared": one.verdict.text or None, "worse": one.verdict.worse} for one in types],
         "keys": [{"key": key or None, "began": use.began, "most_waiting": use.waiting}
                  for key, use in sorted(period.total.keys.items())],
@@ -95,7 +95,7 @@ def _plain(period: Period, types: list[JobType]) -> dict[str, Any]:
     }
 
 
-def _plain_runs(runs: Runs) -> dict[str, Any]:
+def _runs_dict(runs: Runs) -> dict[str, Any]:
     p95_s = runs.p95_s
     return {"completed": runs.completed, "failed": runs.failed, "retried": runs.retried, "lost": runs.lost,
             "took_s": round(runs.took_s, 3), "p95_s": None if p95_s is None else round(p95_s, 3),

@@ -50,14 +50,14 @@ def list_keys(*, tenants: bool, as_json: bool, **flags: Any) -> None:
       callboard key list --tenants
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     uses = key_uses(client_of(Config(flags)).store)
-    whose = uses.waits.tenants or ()
+    tenant_waits = uses.waits.tenants or ()
     if as_json:
-        echo_json([_plain_tenant(one) for one in whose] if tenants else [_plain(one) for one in uses.views])
+        echo_json([_tenant_dict(one) for one in tenant_waits] if tenants else [_key_dict(one) for one in uses.views])
     else:
         if not tenants:
             _echo_keys(uses.views, uses.waits.keys.now_ms)
-        if whose:
-            _echo_tenants(whose, apart=bool(uses.views) and not tenants)
+        if tenant_waits:
+            _echo_tenants(tenant_waits, apart=bool(uses.views) and not tenants)
         elif tenants and uses.waits.tenants is not None:
             hint("no tenant has jobs that wait for a key or for their turn")
     for sentence in uses.left_out:
@@ -86,7 +86,7 @@ def _echo_tenants(tenants: Sequence[TenantWait], *, apart: bool) -> None:
         for one in tenants], cut={"FOR": 20})
 
 
-def _plain_tenant(one: TenantWait) -> dict[str, Any]:
+def _tenant_dict(one: TenantWait) -> dict[str, Any]:
     return {"tenant": one.name or None, "waiting": one.jobs,
             "for": [{"key": part.key or None, "queue": part.queue or None, "waiting": part.jobs} for part in one.parts]}
 
@@ -112,19 +112,19 @@ def stop(name: str, *, for_s: float | None, until: str | None, reason: str, repl
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     if for_s is not None and until is not None:
         raise click.UsageError("--for and --until both say when it starts again: leave one out")
-    end = for_s if until is None else _when(until)
+    end = for_s if until is None else _parse_until(until)
     client = client_of(Config(flags))
     client.stop_key(name, until=end, reason=reason, replace=replace)
     uses = key_uses(client.store)
     view, waiting = uses.view(name), uses.behind(name)
     text = "no longer stopped" if view.stop is None else describe_stop(view.stop, uses.waits.keys.now_ms)
-    echo_done(f"{name} is {text}. Waiting for it: {count(waiting, 'job')}", _plain(view), as_json=as_json)
+    echo_done(f"{name} is {text}. Waiting for it: {count(waiting, 'job')}", _key_dict(view), as_json=as_json)
     if not (waiting or view.holding or view.limit or uses.waits.counted_ms):
-        near = did_you_mean(name, [one.name for one in uses.views if one.name != name])
-        hint(f"no job is seen with the key {name!r} just now{near}")
+        suggestion = did_you_mean(name, [one.name for one in uses.views if one.name != name])
+        hint(f"no job is seen with the key {name!r} just now{suggestion}")
 
 
-def _when(text: str) -> datetime:
+def _parse_until(text: str) -> datetime:
     try:
         found = datetime.fromisoformat(text)
     except ValueError:
@@ -162,12 +162,12 @@ def start(name: str, *, as_json: bool, **flags: Any) -> None:
     echo_done(printable(text), {"key": name, "had_stop": bool(done.count), "stopped": bool(done.text)}, as_json=as_json)
 
 
-def _plain(one: KeyView) -> dict[str, Any]:
+def _key_dict(one: KeyView) -> dict[str, Any]:
     return {"key": one.name, "waiting": one.waiting, "since": instant(one.since_ms) or None, "running": one.running,
-            "limit": one.limit and one.limit._asdict(), "called_by": list(one.callers), "stop": _stop(one.stop),
+            "limit": one.limit and one.limit._asdict(), "called_by": list(one.callers), "stop": _stop_dict(one.stop),
             **({} if one.cost is None else {"cost": one.cost})}
 
 
-def _stop(one: KeyStop | None) -> dict[str, Any] | None:
+def _stop_dict(one: KeyStop | None) -> dict[str, Any] | None:
     return one and {"key": one.key, "until": instant(one.until_ms) or None, "reason": one.reason, "by": one.by,
                     "since": instant(one.since_ms)}

@@ -1,4 +1,4 @@
-"""`callboard replay --check`: its course and its report."""
+"""`callboard replay --check`: checking stored jobs against new code, and the report."""
 
 from __future__ import annotations
 

@@ -50,10 +50,10 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
     with as_on_a_node(definition, trace=trace, as_json=as_json), real_pushes(), jobs_come_from(queue.store):
         queue.store.push((job,))
         (ran,) = testing.drain(queue, max_jobs=1).runs
-    return _tell(ran, queue.job(job.id), debug=debug, as_json=as_json)
+    return _report(ran, queue.job(job.id), debug=debug, as_json=as_json)
 
 
-def _tell(ran: Run, job: JobView, *, debug: bool, as_json: bool) -> int:
+def _report(ran: Run, job: JobView, *, debug: bool, as_json: bool) -> int:
     """Print the run's outcome and return the exit code."""
     result = shown_result(job)
     if as_json:

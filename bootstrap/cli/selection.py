@@ -1,4 +1,4 @@
-"""The options that select jobs, and the course of a command on all of them: preview, question, progress, report."""
+"""The options that select jobs, and the stages of a bulk command: preview, confirmation, progress, report."""
 
 from __future__ import annotations
 

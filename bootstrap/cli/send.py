@@ -38,7 +38,7 @@ def send(job_id: str, name: str, value: str, *, exclusive: bool, reason: str, as
     VALUE is JSON, and true unless given. Only the first event of a name counts, and none after the wait for it has
     timed out. The command fails if the job does not exist or has ended.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    given = _value(value)
+    given = _parse_value(value)
     sent = send_event(client_of(Config(flags)).queue, job_id, name, given, exclusive=exclusive, reason=reason)
     text = f"sent the event {name} to {job_id}" if sent else (
         f"not sent: {job_id} had its answer to {name} already, an earlier one or the end of its timeout; "
@@ -60,20 +60,20 @@ def post(job_id: str, value: str, *, post_id: str | None, as_json: bool, **flags
 
     VALUE is JSON. The job gets it from job.take. The command fails if the job does not exist or has ended.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    given = _value(value)
+    given = _parse_value(value)
     reader = post_message(client_of(Config(flags)).queue, job_id, given, post_id)
     echo_done(printable(f"posted the message to {reader}"), {"id": reader}, as_json=as_json)
 
 
-def _value(text: str) -> Any:
+def _parse_value(text: str) -> Any:
     """Parse a value as JSON. Raises InvalidArgument."""
     try:
-        return json.loads(text, parse_constant=_no_number)
+        return json.loads(text, parse_constant=_reject_constant)
     except (ValueError, RecursionError) as error:
         why = error if isinstance(error, ValueError) else "it is nested too deeply"
         raise InvalidArgument(f"the value {text[:60]!r} is not valid JSON: {why}. Write true, false, a number, or a "
                               "text with quotes of its own, as in '\"yes\"'", cause=error) from error
 
 
-def _no_number(word: str) -> NoReturn:
+def _reject_constant(word: str) -> NoReturn:
     raise ValueError(f"{word} is not a number")

@@ -1,4 +1,4 @@
-"""The refusal of options that select and are empty or repeated. click would keep the last value, without a word."""
+"""The refusal of options that select and are empty or repeated. click would silently keep the last value."""
 
 from __future__ import annotations
 

@@ -168,7 +168,7 @@ def unit(user: str, folder: str, program: str, options: Sequence[str] = (), read
         options: Flags for the node, beyond its folder's settings.
         reads: Other absolute paths that the node needs. One in a home folder turns ProtectHome off.
     """
-    at_home = any(f"{place}/".startswith(_HOMES) for place in (folder, *reads))
+    at_home = any(f"{path}/".startswith(_HOMES) for path in (folder, *reads))
     return _UNIT.substitute(user=user, folder=folder.replace("%", "%%"), program=program,
                             options="".join(f"{word} " for word in options), protect_home="no" if at_home else "yes")
 

@@ -15,13 +15,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
 GAP: Final = "  "
-_LEAST_ROOM: Final = 40
-_NOTHING: Final = frozenset({"", "0", "-"})
+_WIDTH_MIN: Final = 40
+_EMPTY_CELLS: Final = frozenset({"", "0", "-"})
 
 
 def room() -> int:
     """Return the terminal's width, or COLUMNS if set. Without a terminal it is 80."""
-    return max(_LEAST_ROOM, shutil.get_terminal_size().columns)
+    return max(_WIDTH_MIN, shutil.get_terminal_size().columns)
 
 
 def fitted(head: Sequence[str], rows: Iterable[Sequence[object]], columns: int, *, right: Sequence[str] = (),
@@ -39,12 +39,12 @@ def fitted(head: Sequence[str], rows: Iterable[Sequence[object]], columns: int, 
         spare: Columns that may be dropped: empty ones first, then from the last.
     """
     layout = _Layout(head, [[_text(value) for value in row] for row in rows], columns)
-    least = cut or {}
+    min_widths = cut or {}
     layout.leave_out(name for name in reversed(spare) if layout.is_empty(name))
-    layout.shrink({name: width for name, width in least.items() if name in below}, whole=True)
+    layout.shrink({name: width for name, width in min_widths.items() if name in below}, whole=True)
     if layout.excess > 0:
         layout.move(below)
-    layout.shrink({name: width for name, width in least.items() if name not in below})
+    layout.shrink({name: width for name, width in min_widths.items() if name not in below})
     layout.leave_out(reversed(spare))
     return layout.lines(right)
 
@@ -66,7 +66,7 @@ class _Layout:
 
     def is_empty(self, name: str) -> bool:
         """Return True if the column has only blanks, zeros and dashes."""
-        return _NOTHING.issuperset(self._cells[name][1:])
+        return _EMPTY_CELLS.issuperset(self._cells[name][1:])
 
     def leave_out(self, names: Iterable[str]) -> None:
         """Leave out columns, one by one, until it fits."""
@@ -74,9 +74,9 @@ class _Layout:
             if self.excess > 0:
                 self._widths.pop(name, None)
 
-    def shrink(self, least: Mapping[str, int], *, whole: bool = False) -> None:
+    def shrink(self, min_widths: Mapping[str, int], *, whole: bool = False) -> None:
         """Narrow columns towards their minimum widths, widest first. With `whole`, only if the table then fits."""
-        spare = {name: self._widths[name] - width for name, width in least.items() if name in self._widths}
+        spare = {name: self._widths[name] - width for name, width in min_widths.items() if name in self._widths}
         if whole and sum(more for more in spare.values() if more > 0) < self.excess:
             return
         while self.excess > 0 and max(spare.values(), default=0) > 0:
@@ -151,9 +151,9 @@ def _text(value: Any) -> str:
     return printable("" if value is None else value)
 
 
-def table(head: Sequence[str], rows: Iterable[Sequence[object]], **how: Any) -> None:
+def table(head: Sequence[str], rows: Iterable[Sequence[object]], **layout: Any) -> None:
     """Print a table that fits; the arguments are those of `fitted`."""
-    heading, lines = fitted(head, rows, room(), **how)
+    heading, lines = fitted(head, rows, room(), **layout)
     for line in heading:
         echo(click.style(line, bold=True))
     for line in lines:

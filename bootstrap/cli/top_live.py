@@ -39,10 +39,10 @@ Text = list[tuple[str, str]]
 """Pairs of a style's class and a text, as prompt_toolkit takes them."""
 KEYS: Final = "p pause or resume   + - slots   r retry failed ones   q quit"
 _BLOCKS: Final = " ▁▂▃▄▅▆▇█"
-_NAME: Final = 14
-_NUMBERS: Final = (9, 7, 9, 5)
-_NEXT: Final = 16
-_LEAST: Final = 5
+_NAME_WIDTH: Final = 14
+_NUMBER_WIDTHS: Final = (9, 7, 9, 5)
+_NEXT_WIDTH: Final = 16
+_CHART_MIN: Final = 5
 """The minutes in the smallest chart. If they don't fit, no chart is drawn."""
 _STYLE: Final = Style.from_dict({
     "head": "bold", "dim": "ansibrightblack", "want": "ansired", "chosen": "reverse", "said": "ansigreen bold"})
@@ -79,11 +79,11 @@ def screen(snapshot: Snapshot, place: Place, message: str) -> Text:
 
 def _problems(snapshot: Snapshot, room: int) -> list[str]:
     """Return the problems that need attention. If not all fit, the last line counts the rest."""
-    wants = stuck_of(snapshot.status)
+    stuck = stuck_of(snapshot.status)
     urgent = [f"{group.number} {group.cause.name} failed: {group.cause.kind}" for group in snapshot.failed.urgent]
-    total = len(urgent) + len(wants)
+    total = len(urgent) + len(stuck)
     most = max(0, room - (total > room))
-    problems = [*urgent, *(f"{one.what}: {one.text}" for one in most_telling(wants, max(0, most - len(urgent))))][:most]
+    problems = [*urgent, *(f"{one.what}: {one.text}" for one in most_telling(stuck, max(0, most - len(urgent))))][:most]
     return ([*problems, f"{total - most:,} {'more ' * (most > 0)}wait for a person"] if total > most and room
             else problems)
 
@@ -98,28 +98,28 @@ def _window(snapshot: Snapshot, chosen: str, room: int) -> Sequence[QueueView]:
 
 def _row(snapshot: Snapshot, queue: QueueView, held: Stuck | None, place: Place) -> tuple[str, str]:
     line = snapshot.history.queue(queue.queue)
-    coming = outlook(snapshot, queue, held, lambda minutes: _at(snapshot, minutes)) or "; ".join(queue.apart) or (
+    forecast = outlook(snapshot, queue, held, lambda minutes: _at(snapshot, minutes)) or "; ".join(queue.apart) or (
         f"{queue.timed:,} delayed" if queue.timed else "")
     if queue.failed:
-        coming = f"{coming}, {queue.failed:,} failed".removeprefix(", ")
+        forecast = f"{forecast}, {queue.failed:,} failed".removeprefix(", ")
     text = _line(printable(queue.queue), waiting_text(queue), snapshot.age(queue.waits.since_ms),
                  queue.busy if queue.slots else "", rate_text(line.completed), _chart(line.completed, place.columns),
-                 printable(coming), place.columns)
+                 printable(forecast), place.columns)
     return ("class:chosen" if queue.queue == place.chosen else "class:want" if held else ""), f"{text}\n"
 
 
-def _line(name: str, ready: str, wait: str, running: str, rate: str, chart: str, coming: str, columns: int) -> str:
-    wide = _chart_width(columns)
-    numbers = (f"{number:>{width}}" for number, width in zip((ready, wait, running, rate), _NUMBERS, strict=True))
-    cells = [f"{fitted(name, _NAME):{_NAME}}", *numbers]
-    if wide:
-        cells.append(f"{fitted(chart, wide):{wide}}")
-    return fitted(f"{' '.join(cells)} {coming}", columns).ljust(columns)
+def _line(name: str, ready: str, wait: str, running: str, rate: str, chart: str, forecast: str, columns: int) -> str:
+    chart_width = _chart_width(columns)
+    numbers = (f"{number:>{width}}" for number, width in zip((ready, wait, running, rate), _NUMBER_WIDTHS, strict=True))
+    cells = [f"{fitted(name, _NAME_WIDTH):{_NAME_WIDTH}}", *numbers]
+    if chart_width:
+        cells.append(f"{fitted(chart, chart_width):{chart_width}}")
+    return fitted(f"{' '.join(cells)} {forecast}", columns).ljust(columns)
 
 
 def _chart_width(columns: int) -> int:
-    left = columns - _NAME - sum(_NUMBERS) - len(_NUMBERS) - 2 - _NEXT
-    return 0 if left < _LEAST else min(left, 4 * RECENT_MINUTES)
+    left = columns - _NAME_WIDTH - sum(_NUMBER_WIDTHS) - len(_NUMBER_WIDTHS) - 2 - _NEXT_WIDTH
+    return 0 if left < _CHART_MIN else min(left, 4 * RECENT_MINUTES)
 
 
 def _chart(values: Sequence[int], columns: int) -> str:
@@ -147,9 +147,9 @@ class Top:
         self._snapshot: Snapshot  # `run` reads it before the screen starts
         self._chosen = ""
         self._message = ""
-        self._asked: Callable[[], None] | None = None
+        self._on_confirm: Callable[[], None] | None = None
         self._wake = threading.Event()
-        self._over = False
+        self._is_closed = False
         control = FormattedTextControl(self._draw)
         self._app: Application[None] = Application(
             Layout(Window(control, wrap_lines=False)), _STYLE, key_bindings=self._keys(), full_screen=True, **terminal)
@@ -162,11 +162,11 @@ class Top:
         try:
             self._app.run()
         finally:
-            self._over = True
+            self._is_closed = True
             self._wake.set()
 
     def _read(self) -> None:
-        while not self._over:
+        while not self._is_closed:
             self._wake.wait(self._every_s)
             self._wake.clear()
             try:
@@ -197,10 +197,10 @@ class Top:
         def press(event: KeyPressEvent) -> None:
             key = event.key_sequence[0].key
             key = str(getattr(key, "value", key))
-            asked, self._asked, self._message = self._asked, None, ""
-            if asked is not None:
+            pending, self._on_confirm, self._message = self._on_confirm, None, ""
+            if pending is not None:
                 if key in {"y", "Y"}:
-                    asked()
+                    pending()
             elif key in moves:
                 self._move(moves[key])
             elif key in commands and (queue := self._snapshot.queue(self._chosen)) is not None:
@@ -222,8 +222,8 @@ class Top:
             self._chosen = names[min(max(names.index(self._chosen) + by, 0), len(names) - 1)]
 
     def _pause(self, queue: QueueView) -> None:
-        self._order(SetPaused(queue.queue, paused=not queue.paused),
-                    lambda _: f"{queue.queue} {'goes on' if queue.paused else 'is paused'}")
+        self._send(SetPaused(queue.queue, paused=not queue.paused),
+                   lambda _: f"{queue.queue} {'goes on' if queue.paused else 'is paused'}")
 
     def _scale(self, queue: QueueView, by: int) -> None:
         slots = [pool.slots for node in self._snapshot.status.nodes for pool in node.pools
@@ -232,7 +232,7 @@ class Top:
             self._message = f"no node serves {queue.queue}"
             return
         wanted = min(max(max(slots) + by, 0), SLOTS_MAX)
-        self._order(Scale(queue.queue, wanted), lambda _: f"{queue.queue}: {wanted:,} slots on each node")
+        self._send(Scale(queue.queue, wanted), lambda _: f"{queue.queue}: {wanted:,} slots on each node")
 
     def _retry(self, queue: QueueView) -> None:
         """Ask to retry the failed jobs shown. Jobs that fail after that are not included."""
@@ -240,13 +240,13 @@ class Top:
             self._message = f"{queue.queue} has no failed jobs"
             return
 
-        asked = RetryAllFailed(queue.queue, self._snapshot.now_ms)
-        self._asked = partial(self._order, asked, lambda done: f"{done.count:,} jobs of {queue.queue} run again")
+        pending = RetryAllFailed(queue.queue, self._snapshot.now_ms)
+        self._on_confirm = partial(self._send, pending, lambda done: f"{done.count:,} jobs of {queue.queue} run again")
         self._message = f"Retry {queue.failed:,} failed jobs of {queue.queue}? y/n"
 
-    def _order(self, command: Message, describe: Callable[[Done], str]) -> None:
+    def _send(self, command: Message, describe: Callable[[Done], str]) -> None:
         """Run an admin command on another thread, since it may block on the store."""
-        def carry_out() -> None:
+        def run_command() -> None:
             try:
                 self._message = describe(self._client.order(command))
             except QueueError as error:
@@ -254,4 +254,4 @@ class Top:
             self._wake.set()
 
         self._message = "..."
-        threading.Thread(target=carry_out, name="callboard-top-order", daemon=True).start()
+        threading.Thread(target=run_command, name="callboard-top-order", daemon=True).start()

@@ -133,10 +133,10 @@ class ClientMonitoring(ClientNodes):
         sessions = self.live()
         if not sessions:
             raise Unavailable(f"no node of {mask_url(self.url)} runs; events are read from the nodes themselves")
-        tell = missing or (lambda _node, _why: None)
+        on_missing = missing or (lambda _node, _why: None)
         if follow:
-            return iter(event_stream.Following(self.live, wanted, self._event_source, tell))
-        return iter(event_stream.kept(sessions, wanted, self._event_source, tell))
+            return iter(event_stream.Following(self.live, wanted, self._event_source, on_missing))
+        return iter(event_stream.kept(sessions, wanted, self._event_source, on_missing))
 
     def _event_source(self, view: SessionView) -> event_stream.Source:
         """Open a source of the node's events. Raises Unavailable."""

@@ -48,10 +48,10 @@ class ClientNodes(ClientBase):
         if self._tested is not None:
             return {}
         known = known or self.known(views)
-        here = [view for view in views if view.info.boot_id in known.ours]
+        local = [view for view in views if view.info.boot_id in known.ours]
         replies: dict[str, Message] = {}
-        with ThreadPoolExecutor(min(len(here) + 1, ASKED_AT_ONCE), "callboard-ask") as pool:
-            answers = {view.info.boot_id: pool.submit(ask, view.info.socket, message, STATUS_S) for view in here}
+        with ThreadPoolExecutor(min(len(local) + 1, ASKED_AT_ONCE), "callboard-ask") as pool:
+            answers = {view.info.boot_id: pool.submit(ask, view.info.socket, message, STATUS_S) for view in local}
             with suppress(Unavailable):
                 replies.update(self._ask_remote(known.remote(views), message))
             for boot_id, answer in answers.items():
@@ -83,9 +83,9 @@ class ClientNodes(ClientBase):
         A dead node's socket fails at once, but a broadcast to it uses up its time.
         """
         live, known = self._live()
-        here = [view for view in live if view.info.boot_id in known.ours]
-        away = [view for view in live if view.info.boot_id not in known.ours | known.silent][:2]
-        return [(view, 1.0) for view in here] + [(view, 1.0 / len(away)) for view in away]
+        local = [view for view in live if view.info.boot_id in known.ours]
+        remote = [view for view in live if view.info.boot_id not in known.ours | known.silent][:2]
+        return [(view, 1.0) for view in local] + [(view, 1.0 / len(remote)) for view in remote]
 
     def ask_node(self, view: SessionView, message: Message, timeout_s: float = ASK_S) -> Message:
         """Send a request to one node, by its socket or else through the cluster backend, and return the reply.

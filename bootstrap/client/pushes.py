@@ -92,16 +92,16 @@ class ClientPushes(ClientNodes):
         Raises:
             UnknownJob: No node answered, or none defines the job.
         """
-        near, asked = did_you_mean(name, registry.names()), 0
+        suggestion, asked = did_you_mean(name, registry.names()), 0
         for answer in self._ask_each(self.live(), AskJobs(name)).values():
             if isinstance(answer, KnownJobs):
                 asked += 1
                 if answer.specs:
                     return answer.specs[0]
-                near = near or answer.near
+                suggestion = suggestion or answer.near
         if asked:
-            raise UnknownJob(f"no job is named {name!r}{near} on the {asked} node(s) that answered", job=name)
-        raise UnknownJob(f"can't find the job {name!r}{near}: no node of {mask_url(self.url)} answers; "
+            raise UnknownJob(f"no job is named {name!r}{suggestion} on the {asked} node(s) that answered", job=name)
+        raise UnknownJob(f"can't find the job {name!r}{suggestion}: no node of {mask_url(self.url)} answers; "
                          "name the module that defines it (--app), or start a node", job=name)
 
     def _push(self, job: NewJob) -> str:

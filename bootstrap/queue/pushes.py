@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 
 @runtime_checkable
-class _Ahead(Protocol):
+class _PipeliningStore(Protocol):
     """A store that prepares a batch while it waits for the one before."""
 
     def push_in_turn(self, batches: Iterable[Sequence[NewJob]]) -> Iterator[PushReceipt]:
@@ -183,19 +183,19 @@ class QueuePushes(QueueBase):
         store = self.store
         # A job's duplicates are checked on an idle store.
         checked = job_here() is not None and (ids is not None or batches.has_unique)
-        if connection is not None or checked or not isinstance(store, _Ahead):
+        if connection is not None or checked or not isinstance(store, _PipeliningStore):
             return batches.write(partial(map, partial(self._write, connection=connection)), joined=connection is None)
 
         def in_turn(writes: Iterable[Sequence[NewJob]]) -> Iterator[tuple[str, ...]]:
-            coming, tagged = iter(writes), list["Sequence[NewJob]"]()
+            remaining, tagged = iter(writes), list["Sequence[NewJob]"]()
             sent, repeats = list["Sequence[NewJob]"](), dict[str, str]()
-            for receipt in store.push_in_turn(_recorded(_until_tagged(coming, tagged), sent)):
+            for receipt in store.push_in_turn(_recorded(_until_tagged(remaining, tagged), sent)):
                 repeats |= possible_repeats(sent.pop(0), receipt)
                 if due_soon(batches.delays_s):
                     store.notify(DUE_TOPIC)
                 yield receipt.ids
             check_id_holders(self.store, repeats)
-            yield from map(self._write, chain(tagged, coming))  # the tag index is written first, on an idle store
+            yield from map(self._write, chain(tagged, remaining))  # the tag index is written first, on an idle store
 
         return batches.write(in_turn, joined=True)
 
@@ -343,7 +343,7 @@ def template_of(definition: JobDefinition, given: Mapping[str, Any], queue: str)
 
 
 _NO_OPTIONS = JobOptions()
-_UNCHANGING = frozenset({type(None), bool, int, float, str})
+_IMMUTABLE = frozenset({type(None), bool, int, float, str})
 _TEMPLATES_MAX = 1_024
 
 
@@ -351,7 +351,7 @@ def _template_key(name: str, given: Mapping[str, Any]) -> object:
     """Return a cache key that is equal for pushes with the same template, or None if a value may be mutable."""
     rest = {**given, "id": None}
     kinds = tuple(map(type, rest.values()))  # True equals 1, but is not a valid number of attempts
-    return (name, tuple(rest.items()), kinds) if _UNCHANGING.issuperset(kinds) else None
+    return (name, tuple(rest.items()), kinds) if _IMMUTABLE.issuperset(kinds) else None
 
 
 def _recorded(writes: Iterable[Sequence[NewJob]], sent: list[Sequence[NewJob]]) -> Iterator[Sequence[NewJob]]:

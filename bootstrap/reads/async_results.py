@@ -91,13 +91,13 @@ async def _await_end(wait: Wait, deadline_s: float, timeout: object,  # noqa: AS
 async def _await_subscribed(wait: Wait, deadline_s: float, timeout: object,  # noqa: ASYNC109 - as above
                             step: AwaitedStep | None) -> JobRecord:
     store, job_id, notified = wait.store, wait.job_id, asyncio.Event()
-    notify = _into(asyncio.get_running_loop(), notified)
+    notify = _threadsafe_setter(asyncio.get_running_loop(), notified)
     subscriptions: list[Subscription] = []
-    over = threading.Event()
+    finished = threading.Event()
 
     def listen() -> None:
         subscriptions.append(store.listen(f"job-{job_id}", notify))
-        if over.is_set():  # cancelled meanwhile
+        if finished.is_set():  # cancelled meanwhile
             subscriptions[0].close()
 
     try:
@@ -118,7 +118,7 @@ async def _await_subscribed(wait: Wait, deadline_s: float, timeout: object,  # n
             if step is not None and await threads_of(store).run(step.peek):
                 return record
     finally:
-        over.set()
+        finished.set()
         for subscription in subscriptions:
             subscription.close()  # inline: it calls no server, and a thread might never run it after a cancellation
 
@@ -132,7 +132,7 @@ async def _with_retries(store: JobStore, deadline_s: float, read: Callable[[], T
             await asyncio.sleep(outage.pause_s(error))
 
 
-def _into(loop: asyncio.AbstractEventLoop, notified: asyncio.Event) -> Callable[[], None]:
+def _threadsafe_setter(loop: asyncio.AbstractEventLoop, notified: asyncio.Event) -> Callable[[], None]:
     def notify() -> None:
         with suppress(RuntimeError):  # the loop is closed
             loop.call_soon_threadsafe(notified.set)

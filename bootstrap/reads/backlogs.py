@@ -47,10 +47,10 @@ def read_backlogs(store: JobStore, counts: Sequence[QueueCounts], counted: Seque
     backlogs: dict[str, Backlog] = {}
     for one in counts:
         if (waits := found.get(one.queue)) is not None:
-            keys, fast = tuple(stopped[key] for key in waits.keys if key in stopped), paces.get(one.queue)
+            keys, rates = tuple(stopped[key] for key in waits.keys if key in stopped), paces.get(one.queue)
             closed = one.queue in hours and hours[one.queue].closed
-            minutes = None if one.paused or closed or keys else minutes_left(waits.due, fast)
-            backlogs[one.queue] = Backlog(waits, keys, growth(fast), None if minutes is None else minutes * 60)
+            minutes = None if one.paused or closed or keys else minutes_left(waits.due, rates)
+            backlogs[one.queue] = Backlog(waits, keys, growth(rates), None if minutes is None else minutes * 60)
     return backlogs
 
 
@@ -73,8 +73,8 @@ def backlogs_s(store: JobStore, counts: Iterable[QueueCounts], now_ms: int, hist
         history: The last minutes' statistics, if the caller has read them.
     """
     waiting = {one.queue: one.ready for one in counts if one.ready and not one.paused}
-    return {queue: minutes * 60 for queue, fast in _paces(store, waiting, now_ms, history).items()
-            if (minutes := minutes_left(waiting[queue], fast)) is not None}
+    return {queue: minutes * 60 for queue, rates in _paces(store, waiting, now_ms, history).items()
+            if (minutes := minutes_left(waiting[queue], rates)) is not None}
 
 
 def _paces(store: JobStore, queues: Collection[str], now_ms: int, history: History | None) -> dict[str, Pace | None]:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 SHOWN_MAX: Final = 50
 """Children that a page or a command lists."""
 _ALL: Final = 1 << 30
-_PART: Final = 200  # jobs in one read: each may carry a megabyte
+_BATCH: Final = 200  # jobs in one read: each may carry a megabyte
 _DEPTH_MAX: Final = 50
 """Jobs through which a failure is followed, in each direction."""
 
@@ -42,7 +42,7 @@ def parent_ids(store: JobStore, job_ids: Sequence[str]) -> dict[str, str]:
     flows = list({flow_of(job_id) for job_id in job_ids if job_id.startswith(CHILD)})
     found = {flow: link.parent for part in in_parts(flows) for flow, link in parents_of(store, part).items()}
     for flow in set(flows).difference(found):  # earlier versions stored no link: the parent is known while it waits
-        for job_id, awaited in awaited_at(store, flow, _PART).items():
+        for job_id, awaited in awaited_at(store, flow, _BATCH).items():
             if awaited.what is WaitKind.JOB:
                 found[flow] = job_id
     return {job_id: found[flow_of(job_id)] for job_id in job_ids if flow_of(job_id) in found}
@@ -57,16 +57,16 @@ def read_children(store: JobStore, job_id: str, limit: int = _ALL) -> tuple[list
     """Return a job's children, oldest first, and how many are left out. Completed ones are left out first."""
     known = {link.child: ChildView(link.child, link.name, "gone") for link in children_of(store, job_id, _ALL)}
     with suppress(CodecError):  # without the payload key, the links have to do
-        for did in read_steps(store, job_id):
-            if child := did.begun.child:
+        for step in read_steps(store, job_id):
+            if child := step.begun.child:
                 known.pop(child, None)  # step records have the exact order, and the children of earlier versions
-                known[child] = ChildView(child, did.name, "completed" if did.done else "gone")
+                known[child] = ChildView(child, step.name, "completed" if step.done else "gone")
     for child, state in states_of(store, list(known)).items():
         if state is not JobState.FORGOTTEN:
             known[child] = replace(known[child], state=state.name.lower())
     chosen = set(sorted(known, key=lambda child: known[child].state != "completed")[-limit:])
     shown = [child for child in known if child in chosen]
-    views = [view for part in in_parts(shown, _PART) for view in with_progress(store, [known[one] for one in part])]
+    views = [view for part in in_parts(shown, _BATCH) for view in with_progress(store, [known[one] for one in part])]
     return views, len(known) - len(views)
 
 
@@ -94,7 +94,7 @@ def _with_job(child: ChildView, job: JobRecord | None) -> ChildView:
 
 
 def _records(store: JobStore, job_ids: Iterable[str]) -> dict[str, JobRecord]:
-    return {job.id: job for part in in_parts(list(set(job_ids)), _PART) for job in store.records(part)}
+    return {job.id: job for part in in_parts(list(set(job_ids)), _BATCH) for job in store.records(part)}
 
 
 def remedies(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, Remedy]:

@@ -35,16 +35,16 @@ def read_steps(store: JobStore, job_id: str) -> list[StepRecord]:
 def read_history(store: JobStore, job: JobRecord) -> History:
     """Read a job's history. Encrypted or damaged parts are left out and reported. Raises StoreUnavailable."""
     left_out: list[str] = []
-    did: list[StepRecord] | None = None
+    steps: list[StepRecord] | None = None
     stored: dict[str, bytes] = {}
     unreadable: CodecError | None = None
     try:
-        did = steps_and_waits(stored := load_history(store, job.id))
+        steps = steps_and_waits(stored := load_history(store, job.id))
     except CodecError as error:
         unreadable = error
         left_out.append(f"its steps, sleeps and runs can't be read: {error.message}")
-    asks = [InList(EVENT, mailbox_id, EVENTS_MAX + 1) for mailbox_id in dict.fromkeys((job.id, flow_of(job.id)))]
-    entries = [entry for entries in store.read_entries(asks).entries for entry in entries]
+    queries = [InList(EVENT, mailbox_id, EVENTS_MAX + 1) for mailbox_id in dict.fromkeys((job.id, flow_of(job.id)))]
+    entries = [entry for entries in store.read_entries(queries).entries for entry in entries]
     answers: dict[str, Answer] = {}
     for entry in entries[:EVENTS_MAX]:
         try:
@@ -55,7 +55,7 @@ def read_history(store: JobStore, job: JobRecord) -> History:
             left_out.append(f"an event can't be read: {error.message}")
     if len(entries) > EVENTS_MAX:
         left_out.append(f"of its events the first {EVENTS_MAX} are shown")
-    found = history_of(job, did, list(answers.values()))
+    found = history_of(job, steps, list(answers.values()))
     try:
         found = found._replace(entries=_with_questions(store, job.id, found.entries, stored))
     except CodecError as error:

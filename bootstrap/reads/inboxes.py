@@ -40,8 +40,8 @@ class InboxView:
 def read_inbox(store: KvStore, job: JobRecord, limit: int = 20) -> InboxView:
     """Read a job's inbox. A reader that has a successor has none."""
     inbox_id = inbox_id_of(job.id, serial_key(job.key_spec))
-    asks = ask_messages(inbox_id, limit + 1), InList(INBOX, inbox_id), ByIds(AWAITS, [job.id])
-    messages, entries, awaits = store.read_entries(asks).entries
+    queries = ask_messages(inbox_id, limit + 1), InList(INBOX, inbox_id), ByIds(AWAITS, [job.id])
+    messages, entries, awaits = store.read_entries(queries).entries
     inbox, is_live = Inbox(inbox_id, entries), job.state in LIVE
     if not messages or inbox.head is None or not (is_live or inbox.head.reader == job.id):
         return InboxView()

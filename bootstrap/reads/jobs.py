@@ -40,10 +40,10 @@ LIMIT_MAX: Final = 1_000
 """Limit of jobs in one page."""
 SCAN_MAX: Final = 10_000
 """The maximum number of jobs that one call scans."""
-_IN_INDEX: Final = re.compile(r"tag=(-?\d{1,16})\.(\d{1,9})\.(\d{1,19})")
+_INDEX_CURSOR: Final = re.compile(r"tag=(-?\d{1,16})\.(\d{1,9})\.(\d{1,19})")
 """A cursor into the tag index: a `Mark`, and an upper bound for refs. No job id contains `=`."""
 _REF_MAX: Final = (1 << 63) - 1
-_PART: Final = 200  # jobs in one read: each may carry a megabyte
+_BATCH: Final = 200  # jobs in one read: each may carry a megabyte
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +131,7 @@ def find(store: JobStore, wanted: JobFilter, limit: int, before: str | None, *, 
     before = None if before is None else lookup_id(before)
     number = whole(limit, "limit", 1, LIMIT_MAX)
     if wanted.ids is None and wanted.tag is not None and not scan and (
-            _IN_INDEX.fullmatch(before or "") or _index_helps(store, wanted)):
+            _INDEX_CURSOR.fullmatch(before or "") or _index_helps(store, wanted)):
         return _by_index(store, wanted, wanted.tag, number, before)
     return _by_scan(store, wanted, number, before)
 
@@ -140,7 +140,7 @@ def all_matches(store: JobStore, wanted: JobFilter) -> list[str]:
     """Return the ids of all matching jobs, newest first."""
     ids, before = dict[str, None](), None
     while True:
-        matches, before = find(store, wanted, _PART, before)
+        matches, before = find(store, wanted, _BATCH, before)
         ids |= {job.id: None for job, _ in matches}
         if before is None:
             return list(ids)
@@ -168,7 +168,7 @@ def _by_index(store: JobStore, wanted: JobFilter, tag: str, number: int, before:
     found: dict[str, Match] = {}
     scanned = 0
     while mark is not None and len(found) < number and scanned < SCAN_MAX:
-        part = min(_PART, max(number - len(found), scanned))  # read more at a time when few match
+        part = min(_BATCH, max(number - len(found), scanned))  # read more at a time when few match
         ids, after = tags.read(store, tag, mark, part)
         matches = {one.job.id: one for one in matching(store, wanted, records_by_id(store, ids).values())}
         for at, job_id in enumerate(ids, start=1):
@@ -185,7 +185,7 @@ def _by_index(store: JobStore, wanted: JobFilter, tag: str, number: int, before:
 def _start_in_index(store: JobStore, before: str | None) -> tuple[tags.Mark, int]:
     if before is None:
         return tags.Mark(), _REF_MAX
-    if match := _IN_INDEX.fullmatch(before):
+    if match := _INDEX_CURSOR.fullmatch(before):
         return tags.Mark(max(-NUMBER_MAX, min(int(match[1]), NUMBER_MAX)), int(match[2])), int(match[3])
     job = store.job(before)
     if job is None:
@@ -196,7 +196,7 @@ def _start_in_index(store: JobStore, before: str | None) -> tuple[tags.Mark, int
 def _by_scan(store: JobStore, wanted: JobFilter, number: int, before: str | None) -> tuple[list[Match], str | None]:
     found: list[Match] = []
     scanned = 0
-    size = _PART if any(wanted._replace(state=None, queue=None)) else min(_PART, number)
+    size = _BATCH if any(wanted._replace(state=None, queue=None)) else min(_BATCH, number)
     for records, cursor in (scan_newest(store, wanted.state, wanted.queue, size, before) if wanted.ids is None
                             else [(_newest_of(store, wanted.ids, before), "")]):
         for match in matching(store, wanted, records):
@@ -211,7 +211,7 @@ def _by_scan(store: JobStore, wanted: JobFilter, number: int, before: str | None
 
 def _newest_of(store: JobStore, job_ids: Sequence[str], before: str | None) -> list[JobRecord]:
     _, below = _start_in_index(store, before)
-    return sorted((job for part in in_parts(job_ids, _PART) for job in store.records(part) if job.ref < below),
+    return sorted((job for part in in_parts(job_ids, _BATCH) for job in store.records(part) if job.ref < below),
                   key=lambda job: job.ref, reverse=True)
 
 

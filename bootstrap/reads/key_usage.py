@@ -30,7 +30,7 @@ VIEWS_MAX: Final = 50
 """The maximum keys and prefixes listed."""
 _CALLERS_READ: Final = 200
 """The number of jobs sampled for their names, over all keys. Each key gets at least a few."""
-_SOME: Final = 4
+_SAMPLE: Final = 4
 _UNCOUNTED: Final = ("More jobs wait than is said here. So many are counted by the leader, and none of this version "
                      "has done so yet.")
 READ_MAX: Final = 200
@@ -128,13 +128,13 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
     for key, job_ids in held.items():
         holders.setdefault(names.of(key), set()).update(job_ids)
     sizes = {one.name: one.jobs for one in waits.crowds}
-    stopped, lately = {stop.key for stop in waits.keys.stops.all}, set(also)
-    order = sorted({*sizes, *holders, *names.given, *lately} - {""}, key=lambda name: (
+    stopped, recent = {stop.key for stop in waits.keys.stops.all}, set(also)
+    order = sorted({*sizes, *holders, *names.given, *recent} - {""}, key=lambda name: (
         name != waits.own, name not in stopped,
-        -sizes.get(name, 0), -len(holders.get(name, ())), name not in lately, name))
+        -sizes.get(name, 0), -len(holders.get(name, ())), name not in recent, name))
     listed = order[:VIEWS_MAX]
     keys = read_keys(store, listed, list(waits.keys.rows.values())) if listed else waits.keys
-    callers = _callers(store, {name: [*sorted(holders.get(name, ()))[:_SOME], *_waiters(waits, name)]
+    callers = _callers(store, {name: [*sorted(holders.get(name, ()))[:_SAMPLE], *_waiters(waits, name)]
                                for name in listed})
     costs = _costs([entry.data for entry in entries if uses_key(entry.position)], waits, names)
     views = tuple(_view(bare_view(name, keys), waits, holders.get(name, ()), states)
@@ -153,27 +153,27 @@ def _costs(held: Sequence[bytes], waits: KeyWaits, names: Names) -> dict[str, in
 
 
 def _waiters(waits: KeyWaits, name: str) -> list[str]:
-    return [one.id for crowd in waits.crowds if crowd.name == name
-            for wait_list, _ in crowd.wait_lists for one in waits.heads[wait_list]]
+    return [one.id for group in waits.crowds if group.name == name
+            for wait_list, _ in group.wait_lists for one in waits.heads[wait_list]]
 
 
 def _view(bare: KeyView, waits: KeyWaits, holders: Iterable[str], states: Mapping[str, JobState]) -> KeyView:
-    crowd = next((one for one in waits.crowds if one.name == bare.name), None)
-    inside = [states.get(job_id) for job_id in holders]
-    view = bare._replace(holding=len(inside), running=inside.count(JobState.RUNNING))
-    if crowd is None:
+    group = next((one for one in waits.crowds if one.name == bare.name), None)
+    holder_states = [states.get(job_id) for job_id in holders]
+    view = bare._replace(holding=len(holder_states), running=holder_states.count(JobState.RUNNING))
+    if group is None:
         return view
     worst: Counter[str] = Counter()
-    for wait_list, jobs in crowd.wait_lists:
+    for wait_list, jobs in group.wait_lists:
         worst[key_of_list(wait_list) or ""] += jobs
-    return view._replace(waiting=crowd.jobs, since_ms=waits.since_ms.get(bare.name), keys=crowd.keys,
+    return view._replace(waiting=group.jobs, since_ms=waits.since_ms.get(bare.name), keys=group.keys,
                          worst=tuple(worst.most_common()) if bare.family else ())
 
 
 def _callers(store: JobStore, seen: Mapping[str, Sequence[str]]) -> dict[str, tuple[str, ...]]:
     """Return job names per key, sampled from its first few jobs and evenly from the rest."""
-    each = max(_SOME, _CALLERS_READ // max(1, sum(map(bool, seen.values()))) // 2)
-    picked = {name: [*ids[:_SOME // 2], *ids[_SOME // 2 :: len(ids) // each + 1]] for name, ids in seen.items()}
+    each = max(_SAMPLE, _CALLERS_READ // max(1, sum(map(bool, seen.values()))) // 2)
+    picked = {name: [*ids[:_SAMPLE // 2], *ids[_SAMPLE // 2 :: len(ids) // each + 1]] for name, ids in seen.items()}
     asked = list(dict.fromkeys(job_id for ids in picked.values() for job_id in ids))
     named = {job.id: job.name for job in (store.records(asked) if asked else ())}
     return {name: tuple(one for one, _ in Counter(named[job_id] for job_id in ids if job_id in named).most_common())
@@ -244,8 +244,8 @@ def one_key(store: JobStore, name: str) -> OneKey:
 
 def _in_wait_list(store: JobStore, view: KeyView, uses: KeyUses, seen: Sequence[Waiter],
                  ) -> tuple[list[Waiter], KeyView, bool]:
-    named = {wait_list: jobs for crowd in uses.waits.crowds
-             for wait_list, jobs in crowd.wait_lists if key_of_list(wait_list) == view.name}
+    named = {wait_list: jobs for group in uses.waits.crowds
+             for wait_list, jobs in group.wait_lists if key_of_list(wait_list) == view.name}
     wait_list = KEY + view.name
     head = () if wait_list in named else store.read_wait_lists([ListHead(wait_list, PAGE_MAX)]).heads[0]
     waiters = [*seen, *head]
@@ -255,11 +255,11 @@ def _in_wait_list(store: JobStore, view: KeyView, uses: KeyUses, seen: Sequence[
 
 
 def _by_name(jobs: Iterable[JobRecord]) -> tuple[Callers, ...]:
-    alike: dict[tuple[str, str], list[JobRecord]] = {}
+    by_type: dict[tuple[str, str], list[JobRecord]] = {}
     for job in jobs:
-        alike.setdefault((job.name, job.queue), []).append(job)
+        by_type.setdefault((job.name, job.queue), []).append(job)
     found: list[Callers] = []
-    for (name, queue), some in alike.items():
+    for (name, queue), some in by_type.items():
         waiting = sorted((asked_ms_of(job.position) or job.pushed_ms, job.id) for job in some
                          if job.state is JobState.WAITING)
         since_ms, first = waiting[0] if waiting else (None, "")

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 UNFOLDED_MAX: Final = 2_000
 """The maximum per-pool entries read for a period's last hour, and likewise for the time before."""
-_KEPT_MAX: Final = 6
+_CACHED_MAX: Final = 6
 _BEHIND: Final = ("Some minutes are missing: no leader has summed them up yet. One of an older version does not; a new "
                   "one catches up.")
 
@@ -27,7 +27,7 @@ _BEHIND: Final = ("Some minutes are missing: no leader has summed them up yet. O
 class _Read(NamedTuple):
     """Rollups by their first minute, and the number of unreadable entries."""
 
-    stretches: dict[int, Rollup]
+    rollups: dict[int, Rollup]
     unreadable: int
 
 
@@ -37,7 +37,7 @@ class Periods:
     def __init__(self) -> None:
         """Start with an empty cache."""
         self._lock = threading.Lock()
-        self._kept: dict[tuple[int, tuple[InList, ...]], _Read] = {}
+        self._cache: dict[tuple[int, tuple[InList, ...]], _Read] = {}
 
     def read(self, store: KvStore, scale: Scale, last: int | None = None) -> Period:
         """Read the period that ends with minute `last`, or with the last complete one. Raises StoreUnavailable."""
@@ -46,23 +46,23 @@ class Periods:
         ends = (last, last - scale.back_minutes)
         asks = [tuple(ask_folded(scale, scale.first_of(end), end, folded.until)) for end in ends]
         old = [self._folded(store, folded.version, some) for some in asks]
-        young, whole = _unfolded(store, [(max(scale.first_of(end), folded.until + 1), end) for end in ends])
-        steps, before = (in_steps(scale, end, [*read.stretches.items(), *(
-            one for one in young.stretches.items() if one[0] <= end)]) for end, read in zip(ends, old, strict=True))
-        unreadable = sum(read.unreadable for read in (*old, young))
+        recent, whole = _unfolded(store, [(max(scale.first_of(end), folded.until + 1), end) for end in ends])
+        steps, before = (in_steps(scale, end, [*read.rollups.items(), *(
+            one for one in recent.rollups.items() if one[0] <= end)]) for end, read in zip(ends, old, strict=True))
+        unreadable = sum(read.unreadable for read in (*old, recent))
         left_out = ([] if whole else [_BEHIND]) + (
             [f"History entries that can't be read are left out: {unreadable:,}."] if unreadable else [])
         return Period(scale, last, steps, before, tuple(left_out))
 
     def _folded(self, store: KvStore, version: int, asks: tuple[InList, ...]) -> _Read:
         with self._lock:
-            known = self._kept.get((version, asks))
+            known = self._cache.get((version, asks))
         if known is None:
             known = _Read(*rollups_in(entry for entries in (store.read_entries(asks).entries if asks else ())
                                       for entry in entries))
             with self._lock:
-                current = [one for one in self._kept.items() if one[0][0] == version]
-                self._kept = dict(current[-_KEPT_MAX:]) | {(version, asks): known}
+                current = [one for one in self._cache.items() if one[0][0] == version]
+                self._cache = dict(current[-_CACHED_MAX:]) | {(version, asks): known}
         return known
 
 

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 SCAN_MAX: Final = 200
 """The maximum active jobs read per workflow, and likewise jobs that wait for its events."""
-_OF_A_STEP_MAX: Final = 20
+_PER_STEP_MAX: Final = 20
 _WAITS_MAX: Final = 50  # per job of a workflow
 
 
@@ -48,15 +48,15 @@ def sleeper_of(store: JobStore, job: JobRecord) -> Sleeper | None:
 
 def sleepers_in(store: JobStore, flow: str, steps: Iterable[StepPlan]) -> list[Sleeper]:
     """Sample the sleeping jobs of these workflow steps: the first for each distinct set of waits in a step."""
-    going = {step.name: step for step in steps if step.count(At.OPEN, At.AGAIN)}
-    if not going:
+    active = {step.name: step for step in steps if step.count(At.OPEN, At.AGAIN)}
+    if not active:
         return []
-    ids = (step.job_id(flow, position) for step in going.values()
-           for position in islice(step.positions(At.OPEN, At.AGAIN), _OF_A_STEP_MAX))
+    ids = (step.job_id(flow, position) for step in active.values()
+           for position in islice(step.positions(At.OPEN, At.AGAIN), _PER_STEP_MAX))
     # Children of its jobs wait for its events, too.
-    asking = (job_id for job_id in awaited_at(store, flow, SCAN_MAX) if flow_of(job_id) == flow)
-    awaited = all_awaited_by(store, list({*islice(ids, SCAN_MAX), *asking}), _WAITS_MAX)
-    ours = sorted(job_id for job_id in awaited if step_name_of(job_id) in going)
+    receivers = (job_id for job_id in awaited_at(store, flow, SCAN_MAX) if flow_of(job_id) == flow)
+    awaited = all_awaited_by(store, list({*islice(ids, SCAN_MAX), *receivers}), _WAITS_MAX)
+    ours = sorted(job_id for job_id in awaited if step_name_of(job_id) in active)
     first: dict[object, JobRecord] = {}
     for job in store.records(ours) if ours else ():
         if is_asleep(job):

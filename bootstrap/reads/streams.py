@@ -56,7 +56,7 @@ class Reader:
         """Yield the pieces until the job has ended."""
         hub = _hubs.join(self)
         try:
-            while self._goes_on():
+            while self._has_more():
                 yield from hub.ask(self).result()
         finally:
             hub.leave(self)
@@ -67,13 +67,13 @@ class Reader:
 
         hub = _hubs.join(self)
         try:
-            while self._goes_on():
+            while self._has_more():
                 for piece in await wrap_future(hub.ask(self)):
                     yield piece
         finally:
             hub.leave(self)
 
-    def _goes_on(self) -> bool:
+    def _has_more(self) -> bool:
         if self._is_late and not self._has_ended:
             raise ResultTimeout(f"job {self.job_id} has not ended within {self._timeout} s; to read on, give the id "
                                 "of the last piece as after=", self.job_id)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from callboard.core.workflows.plan import FlowPlan, StepPlan
 
 
-_TELLING: Final = (Stage.OPEN, Stage.BEGINS, Stage.WAITS, Stage.FAILED, Stage.BLOCKED)
+_PRECEDENCE: Final = (Stage.OPEN, Stage.BEGINS, Stage.WAITS, Stage.FAILED, Stage.BLOCKED)
 """Stages by precedence: if a step's parts differ, the first match is the stage of the whole."""
 
 
@@ -46,7 +46,7 @@ def steps_of(store: JobStore, flow_id: str) -> dict[str, StepView]:
 def _view(store: JobStore, flow_id: str, plan: FlowPlan, name: str, parts: Sequence[StepPlan],
           stages_of_parts: set[Stage]) -> StepView:
     """Build the view of a step, including the jobs that running jobs added to it."""
-    stage = next((one for one in _TELLING if one in stages_of_parts), Stage.DONE)
+    stage = next((one for one in _PRECEDENCE if one in stages_of_parts), Stage.DONE)
     after = dict.fromkeys(one.partition(MORE)[0] for one in parts[0].after)
     return StepView(name, stage.value, tuple(one for one in after if one != name), parts[0].always,
                     sum(len(one.jobs) for one in parts), sum(one.count(At.DONE) for one in parts),

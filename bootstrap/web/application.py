@@ -79,8 +79,8 @@ if TYPE_CHECKING:
 NAME_MAX: Final = 40
 COLOURS: Final = ("green", "red", "amber", "blue", "violet", "grey")
 """Each colour has shades in the style sheet that keep the header's text legible, and an icon in `static/`."""
-_KINDS: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
-_OF_ALL: Final = ("board", "axis", "jobtypes")
+_MEDIA_TYPES: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
+_SHARED_FILES: Final = ("board", "axis", "jobtypes")
 """Base names of the styles and scripts that every page loads."""
 PAGES: Final[dict[str, tuple[str, str, Callable[[PageContext], dict[str, Any]]]]] = {
     "": ("Board", "board.html", board.page),
@@ -149,16 +149,16 @@ class Files:
     def __init__(self) -> None:
         """Load the files from the package."""
         found = sorted((files("callboard.web") / "static").iterdir(), key=lambda one: one.name)
-        self._bytes = {one.name: one.read_bytes() for one in found if PurePosixPath(one.name).suffix in _KINDS}
+        self._bytes = {one.name: one.read_bytes() for one in found if PurePosixPath(one.name).suffix in _MEDIA_TYPES}
         self.version = hashlib.sha256(b"".join(self._bytes.values())).hexdigest()[:12]
 
     def get(self, name: str) -> tuple[bytes, str] | None:
         """Return a file's content and media type, or None if it does not exist."""
-        return (self._bytes[name], _KINDS[PurePosixPath(name).suffix]) if name in self._bytes else None
+        return (self._bytes[name], _MEDIA_TYPES[PurePosixPath(name).suffix]) if name in self._bytes else None
 
     def of(self, template: str, suffix: str) -> list[str]:
         """Return the names of a page's styles (`.css`) or scripts (`.js`), shared ones first."""
-        names = dict.fromkeys(f"{stem}{suffix}" for stem in (*_OF_ALL, PurePosixPath(template).stem))
+        names = dict.fromkeys(f"{stem}{suffix}" for stem in (*_SHARED_FILES, PurePosixPath(template).stem))
         return [name for name in names if name in self._bytes]
 
 
@@ -214,7 +214,7 @@ class Site:
         self._installation = installation
         self._client = client
         self._login = login
-        self._seeing = seeing
+        self._payload_role = seeing
         self._masks = (*MASKED, *([masks] if isinstance(masks, str) else masks))
         self._passwords = passwords
         self._hosts: frozenset[str] = frozenset()
@@ -234,8 +234,8 @@ class Site:
         routes += [Route(f"/jobs.{kind}", partial(self._page, kind, self._export)) for kind in KINDS]
         routes.append(Route(f"/{restarts.PAGE}", partial(self._page, restarts.PAGE, self._confirm)))
         return Starlette(routes=[
-            *routes, Route("/order", self._order, methods=["POST"]), Route("/static/{name}", self._file),
-            *([Route("/sign-in", self._ask_name), Route("/sign-in", self._sign_in, methods=["POST"]),
+            *routes, Route("/order", self._command, methods=["POST"]), Route("/static/{name}", self._file),
+            *([Route("/sign-in", self._sign_in_form), Route("/sign-in", self._sign_in, methods=["POST"]),
                Route("/sign-out", self._sign_out, methods=["POST"])] if self._passwords else []),
         ], middleware=[Middleware(Rules, hosts=names)], exception_handlers={
             RefusedError: _refused, UsersFileError: _refused, InvalidArgument: _refused})
@@ -246,20 +246,20 @@ class Site:
             return PlainTextResponse("there is no such file", 404)
         return Response(found[0], media_type=found[1], headers={"Cache-Control": f"public, max-age={_CACHED_S}"})
 
-    def _ask_login(self, request: Request) -> Any:
+    def _call_login(self, request: Request) -> Any:
         """Call `login`. This is outside Django's request cycle, so broken connections must be closed here."""
         if not uses_django():
             return self._login(request)
         with django_connections(request):
             return self._login(request)
 
-    async def _who(self, request: Request) -> Person | None:
-        found = await run_in_threadpool(self._ask_login, request)  # it may query a database
+    async def _authenticate(self, request: Request) -> Person | None:
+        found = await run_in_threadpool(self._call_login, request)  # it may query a database
         who = await found if inspect.isawaitable(found) else found
         if who is None:
             return None
         role = role_of(who[1])
-        return Person(printable(who[0])[:BY_MAX], role, sees=role >= self._seeing, masks=self._masks)
+        return Person(printable(who[0])[:BY_MAX], role, sees=role >= self._payload_role, masks=self._masks)
 
     def _unauthenticated(self, request: Request, query: Mapping[str, str]) -> Response:
         """Redirect an unauthenticated user to the sign-in page, remembering the requested page."""
@@ -267,7 +267,7 @@ class Site:
             raise RefusedError("you do not have permission to view this page")
         return RedirectResponse(Links.of(request).page("sign-in", **query), 303)
 
-    def _check_ours(self, request: Request, what: str) -> None:
+    def _check_origin(self, request: Request, what: str) -> None:
         """Raise RefusedError for a cross-origin request."""
         if not is_ours(request.headers, (*self._hosts, *RequestOrigin.of(request.scope).hosts)):
             raise RefusedError(origin_error(request.headers, what))
@@ -278,7 +278,7 @@ class Site:
 
     async def _page(self, path: str, answer: Callable[[str, Request, PageContext], Response],
                     request: Request) -> Response:
-        person = await self._who(request)
+        person = await self._authenticate(request)
         if person is None:
             page = "jobs" if path in KINDS else path  # a download would leave the sign-in page on screen
             return self._unauthenticated(request, asked_for(page, request.query_params))
@@ -296,10 +296,10 @@ class Site:
             body = context.reads.get(key, lambda: self._draw(path, context))
         except ElsewhereError as elsewhere:
             return RedirectResponse(str(elsewhere), 303)
-        mark = hashlib.sha256(body).hexdigest()[:32]
-        headers = {"ETag": f'"{mark}"', "Cache-Control": "private, no-cache"}
+        etag = hashlib.sha256(body).hexdigest()[:32]
+        headers = {"ETag": f'"{etag}"', "Cache-Control": "private, no-cache"}
         # Compressing proxies change the ETag: nginx to W/"mark", Apache and Caddy to "mark-gzip".
-        if mark in request.headers.get("if-none-match", ""):
+        if etag in request.headers.get("if-none-match", ""):
             return Response(status_code=304, headers=headers)
         return Response(body, media_type="text/html", headers=headers)
 
@@ -323,7 +323,7 @@ class Site:
                 "at": context.times.at, "tab": "-", "marks_of_minutes": partial(marks_of_minutes, context),
                 "version": self._files.version, "every": FRESH_S, "snapshot": None, "Role": Role, "tabs": tabs,
                 "styles": self._files.of(template, ".css"), "scripts": self._files.of(template, ".js"),
-                "may_give": partial(_may_give, context), "installation": self._installation}
+                "may_give": partial(_may_run, context), "installation": self._installation}
         return self._templates.get_template(template).render({**base, **more}).encode()
 
     def _failed(self, context: PageContext, error: QueueError) -> Response:
@@ -332,37 +332,37 @@ class Site:
         text = _CONFLICT if may_have_key and not context.person.sees else error.message
         return _uncached(self._render("failed.html", context, title="Not done", text=text), status)
 
-    async def _ask_name(self, request: Request, place: str | None = None) -> Response:
-        """Show the sign-in form. After a wrong password, `place` is the page that the user asked for."""
-        wrong, query = place is not None, request.query_params
+    async def _sign_in_form(self, request: Request, target: str | None = None) -> Response:
+        """Show the sign-in form. After a wrong password, `target` is the page that the user asked for."""
+        wrong, query = target is not None, request.query_params
         body = self._render("signin.html", self._context(request, ANYBODY), title="Sign in", wrong=wrong,
-                            place=query.get("to", "") if place is None else place, late=query.get("late") == "yes")
+                            place=query.get("to", "") if target is None else target, late=query.get("late") == "yes")
         return _uncached(body, 403 if wrong else 200)
 
     async def _sign_in(self, request: Request) -> Response:
-        self._check_ours(request, "you can sign in only")
+        self._check_origin(request, "you can sign in only")
         fields = await _form(request)
-        place, name = fields.get("to", ""), fields.get("name", "").strip()
+        target, name = fields.get("to", ""), fields.get("name", "").strip()
         cookie = await self._passwords.begin(name, fields.get("password", "")) if self._passwords else None
         if cookie is None:
-            return await self._ask_name(request, place)
+            return await self._sign_in_form(request, target)
         to = Links.of(request)
-        answer = RedirectResponse(goes_on(to, place, [*PAGES, restarts.PAGE]), 303)
+        answer = RedirectResponse(goes_on(to, target, [*PAGES, restarts.PAGE]), 303)
         answer.set_cookie(*cookie, **_cookie(request, to))
         return answer
 
     async def _sign_out(self, request: Request) -> Response:
-        self._check_ours(request, "you can sign out only")
+        self._check_origin(request, "you can sign out only")
         to = Links.of(request)
         answer = RedirectResponse(to.page("sign-in"), 303)
         for name in self._passwords.end(request) if self._passwords else ():
             answer.delete_cookie(name, **_cookie(request, to))
         return answer
 
-    async def _order(self, request: Request) -> Response:
+    async def _command(self, request: Request) -> Response:
         """Run an admin command if the request is same-origin and the user is authorised."""
-        self._check_ours(request, "admin commands are accepted only")
-        person = await self._who(request)
+        self._check_origin(request, "admin commands are accepted only")
+        person = await self._authenticate(request)
         fields = await _form(request)
         if person is None:
             page, _, query = _back(Links(""), fields).lstrip("/").partition("?")
@@ -371,24 +371,24 @@ class Site:
 
     def _run_command(self, context: PageContext, fields: Mapping[str, str]) -> Response:
         try:
-            order = order_of(fields)
-            if not context.may(order.role):
+            command = order_of(fields)
+            if not context.may(command.role):
                 return PlainTextResponse(f"{context.person.name} may not do this: it needs the role "
-                                         f"{order.role.name.lower()}", 403)
-            ask = order.ask(fields)
+                                         f"{command.role.name.lower()}", 403)
+            ask = command.ask(fields)
             if not is_sure(ask, fields):
-                body = self._render("ask.html", context, title=ask.label, ask=ask, back=order.back(context.to, fields))
-                return _uncached(body)
-            order.execute(context, fields)
+                back = command.back(context.to, fields)
+                return _uncached(self._render("ask.html", context, title=ask.label, ask=ask, back=back))
+            command.execute(context, fields)
         except QueueError as error:
             return self._failed(context, error)
         self._reads.renew()
-        return RedirectResponse(order.back(context.to, fields), 303)
+        return RedirectResponse(command.back(context.to, fields), 303)
 
 
-def _may_give(context: PageContext, order: str) -> bool:
+def _may_run(context: PageContext, command: str) -> bool:
     """Return True if the user may run the command. Every button checks this, so none offers what would be denied."""
-    return context.may(order_of({"order": order}).role)
+    return context.may(order_of({"order": command}).role)
 
 
 def _uncached(html: bytes, status: int = 200) -> Response:

@@ -23,7 +23,7 @@ GAP: Final = 7.5
 """The minimum distance between markers in percent: their width on the narrowest axis. Closer changes share one."""
 COMMANDS_SHOWN: Final = 5
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_FORM: Final = "%Y-%m-%dT%H:%MZ"
+_FORMAT: Final = "%Y-%m-%dT%H:%MZ"
 _MS: Final = re.compile(r"[0-9]{1,15}")
 _MARK: Final = Markup('<a href="{}" class="mark {}"><title>{}</title><circle cx="{}%" cy="50%" r="9"/>'
                       '<text x="{}%" y="50%" dy="4">{}</text></a>')
@@ -38,7 +38,7 @@ def changes_since(context: PageContext, first_ms: int) -> Changes:
 
 def link_to(context: PageContext, minute: int, **query: str) -> str:
     """Return the URL of the Changes page at a minute. It uses UTC, so it can be shared across time zones."""
-    return context.to.page("changes", at=(_EPOCH + timedelta(minutes=minute)).strftime(_FORM), **query)
+    return context.to.page("changes", at=(_EPOCH + timedelta(minutes=minute)).strftime(_FORMAT), **query)
 
 
 def minute_in(text: str) -> int:
@@ -99,7 +99,7 @@ def marks_of_minutes(context: PageContext, now_ms: int, minutes: int) -> Markup:
 
 def recent_commands(context: PageContext, queue: str) -> list[tuple[str, str, str]]:
     """Return time, user and text of a queue's latest commands, newest first, including the last pause or resume."""
-    about = [one for one in reversed(changes_since(context, 0).changes) if one.fields.get("queue") == queue]
-    pause = next((one for one in about if one.what == "SetPaused"), None)
+    of_queue = [one for one in reversed(changes_since(context, 0).changes) if one.fields.get("queue") == queue]
+    pause = next((one for one in of_queue if one.what == "SetPaused"), None)
     return [(context.when(one.at_ms), words.parts[0], words._replace(who="", about="it").text)
-            for at, one in enumerate(about) if at < COMMANDS_SHOWN or one is pause for words in (words_of(one),)]
+            for at, one in enumerate(of_queue) if at < COMMANDS_SHOWN or one is pause for words in (words_of(one),)]

@@ -74,12 +74,12 @@ def page(context: PageContext) -> dict[str, Any]:
     snapshot = context.now
     reasons = blocked_queues(snapshot.status)
     queues = _shown(snapshot.status.queues)
-    rows = [_all(snapshot), *(_row(context, queue, reasons.get(queue.queue)) for queue in queues)]
+    rows = [_totals_row(snapshot), *(_row(context, queue, reasons.get(queue.queue)) for queue in queues)]
     # A sleeper with keys or a tenant is listed as waiting, any other as delayed.
     keyed = sum(one.in_line - one.waits.limit.jobs for one in snapshot.status.queues)
     return {"under": under(snapshot.status) + details(snapshot, lambda minutes: empty_at(context, minutes)),
             "asleep": f"state:{'waiting' if 2 * keyed > snapshot.status.sleeping.number else 'delayed'}",
-            "rows": rows, "wants": [*_urgent(context), *_wants(context)],
+            "rows": rows, "wants": [*_urgent(context), *_stuck_items(context)],
             "more": len(snapshot.status.queues) - len(queues), **activity(context)}
 
 
@@ -100,22 +100,22 @@ def _urgent(context: PageContext) -> list[Want]:
     return [*found, Want(f"{more:,} more", f"reason{'s' * (more != 1)}", "See all", href, "fail")] if more else found
 
 
-def _wants(context: PageContext) -> list[Want]:
+def _stuck_items(context: PageContext) -> list[Want]:
     waits = stuck_of(context.now.status)
-    found = [_want(context, one) for one in most_telling(waits, WANTS_MAX)]
+    found = [_stuck_item(context, one) for one in most_telling(waits, WANTS_MAX)]
     more = len(waits) - len(found)
     rest = Want(f"{more:,} more", "of these", "See all", context.to.page("queue", q="", stuck="yes"))
     return [*found, rest] if more else found
 
 
-def _want(context: PageContext, one: Stuck) -> Want:
+def _stuck_item(context: PageContext, one: Stuck) -> Want:
     label = {"paused": "Resume", "stopped": "Start it", "limit": "Allow more"}.get(one.kind, "View")
     href = context.to.flow(one.about) if one.kind == "step" else (
         context.to.page("work", key=one.about) if one.about else context.to.queue(one.queue))
     return Want(one.what, one.text, label if context.may(Role.OPERATE) else "View", href)
 
 
-def _all(snapshot: Snapshot) -> QueueRow:
+def _totals_row(snapshot: Snapshot) -> QueueRow:
     """Return the row of totals."""
     lines, status = list(snapshot.history.queues.values()), snapshot.status
     completed = [sum(column) for column in zip(*(line.completed for line in lines), strict=True)]
@@ -138,13 +138,13 @@ def _row(context: PageContext, queue: QueueView, reason: Stuck | None) -> QueueR
         queue.queue, waiting_text(queue), snapshot.age(queue.waits.since_ms), queue.busy if queue.slots else "",
         rate_text(line.completed),
         charts.bars(line.completed, line.failed, f"{queue.queue}: completed by the minute, failed below"),
-        text or _coming(context, queue, due, fires),
+        text or _next_text(context, queue, due, fires),
         charts.track(SOON_MINUTES, minutes, [*due, *(at for at, _ in fires)]),
         "held" if reason or queue.stopped else "grows" if queue.grows and not queue.closed else "",
         context.to.queue(queue.queue), idle=not queue.running)
 
 
-def _coming(context: PageContext, queue: QueueView, due: Sequence[float], fires: Sequence[tuple[float, str]]) -> str:
+def _next_text(context: PageContext, queue: QueueView, due: Sequence[float], fires: Sequence[tuple[float, str]]) -> str:
     """Summarise what happens next in a queue."""
     if queue.waits.keys:
         return queue.apart[-1]

@@ -59,25 +59,25 @@ class Tasks:
 
     def __init__(self, command: Callable[[Message, str], Done], ended: Callable[[], None]) -> None:
         """Store the callbacks: `command` runs one command for a user, and `ended` is called after each task."""
-        self._order = command
+        self._command = command
         self._ended = ended
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
         self._tasks: list[Task] = []
 
     def begin(self, task: Task, commands: Iterable[tuple[Message, int]]) -> None:
         """Start a task and wait briefly for it. `commands` has each command with its job count, and may be lazy."""
-        self.run(task, partial(self._give, task, commands))
+        self.run(task, partial(self._run_commands, task, commands))
 
     def run(self, task: Task, work: Callable[[], object]) -> None:
         """Start a function that updates the task's counts itself, and wait briefly for it."""
         self._tasks = [*self._tasks, task][-_KEPT_MAX:]
-        threading.Thread(target=self._carry_out, args=(task, work), name="callboard-orders", daemon=True).start()
+        threading.Thread(target=self._run_task, args=(task, work), name="callboard-orders", daemon=True).start()
         task.over.wait(SOON_S)
 
-    def _give(self, task: Task, commands: Iterable[tuple[Message, int]]) -> None:
+    def _run_commands(self, task: Task, commands: Iterable[tuple[Message, int]]) -> None:
         for message, jobs in commands:
             try:
-                done = self._order(message, task.by)
+                done = self._command(message, task.by)
                 given = done.count if isinstance(message, LONG_COMMANDS) else jobs
                 task.given += given
                 if isinstance(message, RetryJobs) and given < jobs:
@@ -87,9 +87,9 @@ class Tasks:
             except QueueError as error:
                 task.refused[type(error).__name__] += jobs
 
-    def _carry_out(self, task: Task, work: Callable[[], object]) -> None:
+    def _run_task(self, task: Task, work: Callable[[], object]) -> None:
         try:
-            with self._turn:
+            with self._lock:
                 work()
         except QueueError as error:
             task.refused[error.message] += task.total - task.given - task.refused.total()

@@ -74,7 +74,7 @@ class Then(NamedTuple):
     """
 
     minute: int | None
-    trouble: Anomaly | None
+    anomaly: Anomaly | None
     period: Period
 
     def during(self) -> tuple[Rollup, Rollup, int, int]:
@@ -83,7 +83,7 @@ class Then(NamedTuple):
         Returns:
             The sum, the same sum for the baseline period, and the indexes of the first and last step.
         """
-        period, one = self.period, self.trouble
+        period, one = self.period, self.anomaly
         minutes = (one.first, one.last) if one else (period.first, period.last) if self.minute is None else (
             self.minute, self.minute)
         first, last = (period.step_of(min(minute, period.last)) or 0 for minute in minutes)
@@ -92,14 +92,14 @@ class Then(NamedTuple):
 
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables. Raises InvalidArgument or NotFound for a bad minute."""
-    now_ms, asked = context.now.now_ms, _asked(context)
-    kept = _kept(now_ms // MINUTE_MS, asked)
+    now_ms, asked = context.now.now_ms, _requested_minute(context)
+    kept = _retained_scales(now_ms // MINUTE_MS, asked)
     shown = _around(context, scale_of(context) if scale_of(context) in kept else kept[0], asked)
-    then = context.reads.get(("then", shown.scale.name, asked), lambda: _then(context, shown, asked))
+    then = context.reads.get(("then", shown.scale.name, asked), lambda: _moment(context, shown, asked))
     first_ms, last_ms = shown.first * MINUTE_MS, shown.minute_of(shown.scale.steps) * MINUTE_MS
     live = shown.last >= now_ms // MINUTE_MS - 1
     read = changes_since(context, first_ms - BACK_MS)
-    before = _before(then, read.changes)
+    before = _suspects(then, read.changes)
     cause = before[0].change if before and before[0].weight >= LIKELY else None
     listed = {id(one.change) for one in before}
     rest = [RankedChange(one) for one in reversed(read.changes)
@@ -108,13 +108,13 @@ def page(context: PageContext) -> dict[str, Any]:
     when = "" if then.minute is None else context.times.day(then.minute * MINUTE_MS, now_ms)
     at = asked if then.minute is None else then.minute
     return {
-        "sentence": _sentence(then, when, cause, shown.scale, len(rest), now_ms // MINUTE_MS), "under": _under(then),
-        "when": when, "live": live, "scale": shown.scale, "broke": then.trouble is not None,
+        "sentence": _sentence(then, when, cause, shown.scale, len(rest), now_ms // MINUTE_MS),
+        "under": _subheading(then), "when": when, "live": live, "scale": shown.scale, "broke": then.anomaly is not None,
         "ranges": [(one.name.title(), context.to.page("changes", span=one.name) if asked is None else
                     link_to(context, asked, span=one.name), one is shown.scale) for one in kept],
         "link": None if at is None else link_to(context, at, span=shown.scale.name),
         **_axis(context, shown, at), "lately": span(last_steps(shown.scale) * shown.scale.step_minutes * MINUTE_MS),
-        "end": context.times.day(min(last_ms, now_ms), now_ms), "rows": Focus(shown, then.trouble).rows(),
+        "end": context.times.day(min(last_ms, now_ms), now_ms), "rows": Focus(shown, then.anomaly).rows(),
         "marks": marks(context, first_ms, last_ms, cause), "last_ms": last_ms,
         "before": list(map(lines.suspect, before)), "back": span(BACK_MS),
         "rest": list(map(lines.line, rest[:LISTED_MAX])), "more": len(rest) - LISTED_MAX,
@@ -132,7 +132,7 @@ def _axis(context: PageContext, shown: Period, minute: int | None) -> dict[str, 
     return {"x": None if x is None else number(x), "ticks": ticks}
 
 
-def _asked(context: PageContext) -> int | None:
+def _requested_minute(context: PageContext) -> int | None:
     """Return the minute in the URL, capped at the current one."""
     if not context.query.get("at"):
         return None
@@ -143,7 +143,7 @@ def _asked(context: PageContext) -> int | None:
     return min(minute, now_ms // MINUTE_MS)
 
 
-def _kept(now_minute: int, minute: int | None) -> list[Scale]:
+def _retained_scales(now_minute: int, minute: int | None) -> list[Scale]:
     """Return the scales whose history still covers a minute, finest first."""
     finest = HOUR if minute is None else finest_at(minute, now_minute)
     return [one for one in SCALES.values() if one.step_minutes >= finest.step_minutes]
@@ -155,45 +155,45 @@ def _around(context: PageContext, scale: Scale, minute: int | None) -> Period:
     return period_of(context, scale, None if last is None or last >= context.now.now_ms // MINUTE_MS - 1 else last)
 
 
-def _then(context: PageContext, shown: Period, asked: int | None) -> Then:
+def _moment(context: PageContext, shown: Period, asked: int | None) -> Then:
     """Find the anomaly at a minute on the finest scale, or else an older one in the displayed period."""
     if asked is None:
         # Coarse steps hide short anomalies.
         periods = [period_of(context, one) for one in SCALES.values() if one.step_minutes <= shown.scale.step_minutes]
-        found = [(trouble, period) for period in periods if (trouble := anomaly_at(period, None)) is not None]
+        found = [(anomaly, period) for period in periods if (anomaly := anomaly_at(period, None)) is not None]
         if not found:
             return Then(None, None, shown)
         gravest, its_period = max(found, key=lambda one: gravity(*one))
-        return _closely(context, Then(gravest.first, gravest, its_period))
-    period = _around(context, _kept(context.now.now_ms // MINUTE_MS, asked)[0], asked)
-    if (trouble := anomaly_at(period, min(asked, period.last))) is not None:
-        return Then(trouble.first, trouble, period)
-    if shown.scale is not period.scale and (trouble := anomaly_at(shown, asked)) and trouble.first < period.first:
-        return _closely(context, Then(trouble.first, trouble, shown))
+        return _refined(context, Then(gravest.first, gravest, its_period))
+    period = _around(context, _retained_scales(context.now.now_ms // MINUTE_MS, asked)[0], asked)
+    if (anomaly := anomaly_at(period, min(asked, period.last))) is not None:
+        return Then(anomaly.first, anomaly, period)
+    if shown.scale is not period.scale and (anomaly := anomaly_at(shown, asked)) and anomaly.first < period.first:
+        return _refined(context, Then(anomaly.first, anomaly, shown))
     return Then(asked, None, period)
 
 
-def _closely(context: PageContext, found: Then) -> Then:
+def _refined(context: PageContext, found: Then) -> Then:
     """Locate the same anomaly on the finest retained scale that shows it."""
-    for scale in reversed(_kept(context.now.now_ms // MINUTE_MS, found.minute)):
+    for scale in reversed(_retained_scales(context.now.now_ms // MINUTE_MS, found.minute)):
         coarse = found.period.scale.step_minutes
-        if found.trouble is not None and scale.step_minutes < coarse:
-            period = _around(context, scale, found.trouble.first + coarse - 1)
-            if (trouble := same_in(period, found.trouble, coarse)) is not None:
-                found = Then(trouble.first, trouble, period)
+        if found.anomaly is not None and scale.step_minutes < coarse:
+            period = _around(context, scale, found.anomaly.first + coarse - 1)
+            if (anomaly := same_in(period, found.anomaly, coarse)) is not None:
+                found = Then(anomaly.first, anomaly, period)
     return found
 
 
-def _before(then: Then, changes: Sequence[Changed]) -> list[RankedChange]:
+def _suspects(then: Then, changes: Sequence[Changed]) -> list[RankedChange]:
     if then.minute is None:
         return []
-    minutes = then.period.scale.step_minutes if then.trouble else 1
-    return suspects(changes, then.minute * MINUTE_MS, (then.minute + minutes) * MINUTE_MS, then.trouble,
+    minutes = then.period.scale.step_minutes if then.anomaly else 1
+    return suspects(changes, then.minute * MINUTE_MS, (then.minute + minutes) * MINUTE_MS, then.anomaly,
                     then.during()[0].nodes)[:SUSPECTS_MAX]
 
 
 def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, changes: int, now_minute: int) -> str:
-    known, one, at = then.during()[0].minutes, then.trouble, "On" if "," in when else "At"
+    known, one, at = then.during()[0].minutes, then.anomaly, "On" if "," in when else "At"
     if then.minute is None:
         changed = count(changes, "change") if changes else "No change is known"
         calm = "nothing began to go wrong" if scale is HOUR else (
@@ -211,11 +211,11 @@ def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, change
     words = words_of(cause)
     what = f"version {cause.fields.get('version')} came" if cause.what == DEPLOY else (
         f"{words.parts[0]} began to lead" if cause.what == LEADER else words.text)
-    apart = _apart(cause, one.first)
+    apart = _time_between(cause, one.first)
     return f"{began}: {f'{apart} after' if apart else 'just when'} {what}."
 
 
-def _apart(change: Changed, minute: int) -> str:
+def _time_between(change: Changed, minute: int) -> str:
     """Format the time from a change to a later minute. Return "" if the change was not earlier."""
     minutes = minute - change.at_ms // MINUTE_MS
     if minutes >= _MINUTES_SHOWN_MAX:
@@ -223,9 +223,9 @@ def _apart(change: Changed, minute: int) -> str:
     return f"{minutes} minute{'s' * (minutes != 1)}" if minutes > 0 else ""
 
 
-def _under(then: Then) -> str:
+def _subheading(then: Then) -> str:
     """Return the subheading, with figures for the time that the headline describes."""
-    focus, (now, before, first, last) = Focus(then.period, then.trouble), then.during()
+    focus, (now, before, first, last) = Focus(then.period, then.anomaly), then.during()
     if not now.minutes:
         return "Nodes record each minute after it ends."
     runs, took_before_s = focus.runs(now), focus.runs(before).p95_s
@@ -238,7 +238,7 @@ def _under(then: Then) -> str:
     if runs.p95_s and took_before_s and runs.p95_s >= SLOWER * took_before_s:
         times = runs.p95_s / took_before_s
         text += f"; a run took {times:,.0f} times as long as {then.period.scale.before} at this hour"
-    if then.trouble is None:
+    if then.anomaly is None:
         return f"{text}."
     waiting, growth = focus.waiting(then.period.steps[last]), round(focus.growth(first, last))
     more = f"; {growth:,} more each minute" if growth > 0 else ""
@@ -251,14 +251,14 @@ class _Lines:
     def __init__(self, context: PageContext, changes: Sequence[Changed], then: Then, cause: Changed | None) -> None:
         self._context = context
         self._newest = {one.subject: one for one in changes}
-        self._trouble = then.trouble
+        self._anomaly = then.anomaly
         self._cause = cause
 
     def suspect(self, found: RankedChange) -> Line:
         line = self.line(found)
-        if self._trouble is None or found.change is not self._cause:
+        if self._anomaly is None or found.change is not self._cause:
             return line
-        apart = _apart(found.change, self._trouble.first)
+        apart = _time_between(found.change, self._anomaly.first)
         remark = "; ".join(filter(None, (line.remark, f"{apart} before it began" if apart else "just when it began")))
         return line._replace(kind="cause", remark=f"{remark}. {found.sign}".strip())
 
@@ -290,15 +290,15 @@ class ChartRow(NamedTuple):
 class Focus:
     """The jobs that an anomaly affects, or all jobs if there is none."""
 
-    def __init__(self, period: Period, trouble: Anomaly | None) -> None:
+    def __init__(self, period: Period, anomaly: Anomaly | None) -> None:
         """Focus on an anomaly within a period."""
         self._period = period
-        self._trouble = trouble
+        self._anomaly = anomaly
         self._last = last_steps(period.scale)
-        self.name = "" if trouble is None else trouble.name or trouble.queues[0]
+        self.name = "" if anomaly is None else anomaly.name or anomaly.queues[0]
 
     def _has(self, key: JobKey) -> bool:
-        one = self._trouble
+        one = self._anomaly
         return one is None or (key[1] == one.name if one.name else key[0] in one.queues)
 
     def runs(self, step: Rollup, *, others: bool = False) -> Runs:
@@ -307,7 +307,7 @@ class Focus:
 
     def waiting(self, step: Rollup) -> int | None:
         """Count the jobs that waited in the affected queues. Return None if no leader counted them."""
-        one = self._trouble
+        one = self._anomaly
         return sum(seen.ready for queue, seen in step.waiting.items()
                    if one is None or queue in one.queues) if step.led else None
 
@@ -323,7 +323,7 @@ class Focus:
     def rows(self) -> list[ChartRow]:
         """Return the rows for the jobs in focus, and one for all others."""
         found = [self._finished("Finished", f"{self.name}, a minute" if self.name else "a minute", others=False),
-                 self._takes(), self._waiting()]
+                 self._duration_row(), self._waiting()]
         rest = {key: runs.ended for key, runs in self._period.total.jobs.items() if not self._has(key)}
         names = list(dict.fromkeys(name for _, name in sorted(rest, key=lambda key: -rest[key]) if name != OTHERS))
         if rest:
@@ -358,7 +358,7 @@ class Focus:
         percent = f"{more / rate(end_before) * 100:+,.0f}".replace("-", "\N{MINUS SIGN}")
         return row._replace(summary=f"{percent} % against {word}", tone="worse" if more < 0 else "same")
 
-    def _takes(self) -> ChartRow:
+    def _duration_row(self) -> ChartRow:
         now, before = self._lines(lambda step: self.runs(step).p95_s)
         took_s, before_s = (self.runs(one).p95_s for one in self._ends())
         past = _area(now, before, "The time within which 95 of 100 runs ended", _seconds)
@@ -369,7 +369,7 @@ class Focus:
 
     def _waiting(self) -> ChartRow:
         now, before = self._lines(self.waiting)
-        where = self._trouble.queues if self._trouble else ()
+        where = self._anomaly.queues if self._anomaly else ()
         last = next((one for one in reversed(now[-self._last:]) if one is not None), None)
         row = ChartRow("Waiting", f"in {some(where, len(where))}" if where else "", _count(last),
                        _area(now, before, "Jobs that waited", _count))

@@ -67,10 +67,10 @@ def _targets(context: PageContext, fields: Fields) -> Sequence[Target]:
         raise InvalidArgument("no job is selected: give an id or a search")
     scanned = int(fields["looked"]) if fields.get("looked", "").isdecimal() else SCAN_MAX
     found = find(context, fields.get("q", ""), min(scanned, SCAN_MAX), scan_s=math.inf).checked_targets()
-    return found[: _given(fields, "jobs", len(found))]
+    return found[: _number_up_to(fields, "jobs", len(found))]
 
 
-def _given(fields: Fields, name: str, most: int) -> int:
+def _number_up_to(fields: Fields, name: str, most: int) -> int:
     """Return a numeric field, with `most` as its default and upper bound."""
     text = fields.get(name, "")
     return min(int(text[:20]), most) if text.isascii() and text.isdecimal() else most
@@ -82,15 +82,15 @@ def _whole_list(fields: Fields) -> Query | None:
     return query if query.state == "failed" and not query.terms and not fields.get("id") else None
 
 
-def _number(context: PageContext, query: Query) -> int:
+def _count_failed(context: PageContext, query: Query) -> int:
     return sum(queue.failed for queue in context.now.status.queues if query.queue in (None, queue.queue))
 
 
 def retry(context: PageContext, fields: Fields) -> None:
     """Make failed jobs ready again, if they have not run since."""
     if query := _whole_list(fields):
-        order = RetryAllFailed(query.queue, _given(fields, "until", context.now.now_ms))
-        context.many("Retry", [(order, _given(fields, "jobs", _number(context, query)))])
+        order = RetryAllFailed(query.queue, _number_up_to(fields, "until", context.now.now_ms))
+        context.many("Retry", [(order, _number_up_to(fields, "jobs", _count_failed(context, query)))])
         return
     retry_these(context, _targets(context, fields))
 
@@ -131,8 +131,8 @@ def cancel(context: PageContext, fields: Fields) -> None:
 def forget(context: PageContext, fields: Fields) -> None:
     """Delete failed jobs."""
     if query := _whole_list(fields):
-        order = ForgetFailed(None, query.queue, _given(fields, "until", context.now.now_ms))
-        context.many("Forget", [(order, _given(fields, "jobs", _number(context, query)))])
+        order = ForgetFailed(None, query.queue, _number_up_to(fields, "until", context.now.now_ms))
+        context.many("Forget", [(order, _number_up_to(fields, "jobs", _count_failed(context, query)))])
         return
     ids = [one.id for one in _targets(context, fields)]
     context.kept.failures.forget(ids)
@@ -256,7 +256,7 @@ def _retry_one(fields: Fields) -> Ask:
     return Ask("retry-one", f"Retry {what} {again}", "", {"cause": field(fields, "cause")})
 
 
-def _try(context: PageContext, fields: Fields) -> None:
+def _retry_newest(context: PageContext, fields: Fields) -> None:
     """Retry the group's newest job, whose arguments are the most likely to be valid still."""
     group = _group(context, fields)
     newest, now_ms = group.known.newest, context.client.store.store_now_ms()
@@ -340,7 +340,7 @@ def _send(context: PageContext, fields: Fields) -> None:
                          "answer already, its time is over, or it was cancelled; its page says which")
 
 
-def _to_asker(to: Links, fields: Fields) -> str:
+def _to_receiver(to: Links, fields: Fields) -> str:
     return _to_flow(to, fields) if fields.get("flow") else to.job(field(fields, "job"))
 
 
@@ -405,14 +405,14 @@ COMMANDS: Final[dict[str, Command]] = {
         Role.DELETE,
         plain_button("remove", "Remove", "entry", "Remove {}? A program that adds it again brings it back.", "fail"),
         gives(lambda f: RemoveSchedule(field(f, "entry"))), to_page("schedule")),
-    "retry-one": Command(Role.OPERATE, _retry_one, _try, to_page("failures")),
+    "retry-one": Command(Role.OPERATE, _retry_one, _retry_newest, to_page("failures")),
     "retry-cause": Command(Role.OPERATE, _retry_cause, _retry_others, to_page("failures")),
     "retry-step": Command(Role.OPERATE, _retry_step, retry_steps, _to_flow),
     "cancel-flow": Command(
         Role.OPERATE, plain_button("cancel-flow", "Cancel the rest", "flow", "Cancel every step that is not done? "
                                    "Steps set to always run will still run.", "fail"),
         gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
-    "send": Command(Role.OPERATE, _answer, _send, _to_asker),
+    "send": Command(Role.OPERATE, _answer, _send, _to_receiver),
     "retry": Command(Role.OPERATE, _retry, retry, _to_jobs),
     "cancel": Command(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits ends at once, what runs is "
                                                                  "stopped, and compensations run.", "fail",

@@ -76,10 +76,10 @@ def refusal(context: PageContext, job: JobRecord) -> str:
 def arguments_of(context: PageContext, job: JobRecord) -> list[Argument]:
     """Return the form fields of an editable job."""
     room_bytes, found = TEXTS_MAX_BYTES, list[Argument]()
-    body = _made_of(read_body(job.body))
+    body = _original_body(read_body(job.body))
     secret = context.masks.mask_arguments(job, body.arguments)
     for name, value in body.arguments.items():
-        text, kind = ("", "masked") if name in secret else _typed(value, body.unset.get(name))
+        text, kind = ("", "masked") if name in secret else _editable_text(value, body.unset.get(name))
         size_bytes = len(f"{_FIELD}{name}{text}".encode()) + text.count("\n")  # browsers send CRLF
         if kind in {"text", "JSON"} and size_bytes > room_bytes:
             kind = "too long"
@@ -92,12 +92,12 @@ def arguments_of(context: PageContext, job: JobRecord) -> list[Argument]:
     return found
 
 
-def _made_of(body: Body) -> Body:
+def _original_body(body: Body) -> Body:
     """Return the constructor's original arguments, so that a class that transforms them does not do so twice."""
     return body.first or body
 
 
-def _typed(value: Any, unset: object) -> tuple[str, str]:
+def _editable_text(value: Any, unset: object) -> tuple[str, str]:
     """Return a value's editable text and kind, provided that it survives a round trip."""
     if isinstance(value, str) and value.replace("\n", "").isprintable():
         return value, "text"
@@ -142,7 +142,7 @@ def _run(context: PageContext, fields: Mapping[str, str]) -> None:
     body = read_body(job.body)
     changed = {one.name: _read(one, fields[one.field]) for one in arguments_of(context, job)
                if one.field and fields.get(one.field, one.text).replace("\r\n", "\n") != one.text}
-    pushed = context.client.push_named(job.name, changed, original=_made_of(body), id=new_id,
+    pushed = context.client.push_named(job.name, changed, original=_original_body(body), id=new_id,
                                        **_options(context, job, body))
     if pushed != new_id:
         raise Conflict(f"nothing was pushed: job {pushed} holds the unique key of these arguments", job=pushed)
@@ -158,7 +158,7 @@ def _options(context: PageContext, job: JobRecord, body: Body) -> dict[str, Any]
     headers = {**body.options.get("headers", {}), FROM: job.id}
     if len(headers) > HEADERS_MAX:
         del headers[FROM]
-    made = _made_of_arguments(context, job.name, body)
+    made = _derived_options(context, job.name, body)
     carried = {option.name: value for option in CARRIED
                if (value := body.options.get(option.field)) != getattr(made, option.field)}
     if "limit" in carried or body.options.get("costs") != made.costs:
@@ -168,7 +168,7 @@ def _options(context: PageContext, job: JobRecord, body: Body) -> dict[str, Any]
     return {**stored, **carried, "delay": 0, "headers": headers}
 
 
-def _made_of_arguments(context: PageContext, name: str, body: Body) -> JobOptions:
+def _derived_options(context: PageContext, name: str, body: Body) -> JobOptions:
     """Return the options that the job's definition derives from its arguments. Raises UnknownJob."""
     spec = context.client.job_spec(name) if registry.find(name) is None else registry.spec(name)
     if (patterns := patterns_in(spec.options, JobOptions())) is not None:

@@ -30,7 +30,7 @@ _FORMULA: Final = re.compile(rf'^(?=[\t\r\n])|(?:^|(?<=[;\t\r\n]))(?=[ "]*[{_SIG
 _FORMULA_IN_JSON: Final = re.compile(rf';(?=[ "]*[{_SIGNS}])')
 _CELL_MAX: Final = 32_000
 """An Excel cell holds 32,767 characters, and the excess spills into the next row."""
-_UTF_8: Final = "\ufeff"
+_BOM: Final = "\ufeff"
 """The byte order mark. Without it, Excel assumes the Windows code page."""
 _FIELDS: Final = ("id", "name", "queue", "state", "arguments", "tags", "priority", "attempts", "max_attempts", "losses",
                   "error_kind", "error", "result", "pushed_at", "due_at", "started_at", "finished_at", "node")
@@ -43,7 +43,7 @@ def export(context: PageContext, kind: str) -> Iterator[str]:
     if kind != "csv":
         return _json(rows)
     if context.times.is_local:  # the request comes from a browser
-        return _csv((*_FIELDS, "zone"), (_for_a_person(row, context.times) for row in rows))
+        return _csv((*_FIELDS, "zone"), (_spreadsheet_row(row, context.times) for row in rows))
     return _csv(_FIELDS, ([_cell(value) for value in _plain(row).values()] for row in rows))
 
 
@@ -71,7 +71,7 @@ def _json(rows: Iterator[dict[str, Any]]) -> Iterator[str]:
 
 def _csv(names: Sequence[str], rows: Iterator[list[Any]]) -> Iterator[str]:
     line = io.StringIO()
-    line.write(_UTF_8)
+    line.write(_BOM)
     writer = csv.writer(line, quoting=csv.QUOTE_ALL)
     writer.writerow(names)
     for row in rows:
@@ -82,7 +82,7 @@ def _csv(names: Sequence[str], rows: Iterator[list[Any]]) -> Iterator[str]:
     yield line.getvalue()
 
 
-def _for_a_person(row: dict[str, Any], times: Times) -> list[Any]:
+def _spreadsheet_row(row: dict[str, Any], times: Times) -> list[Any]:
     """Format a row for a spreadsheet, with times in the user's zone and texts truncated to fit a cell."""
     cells = [times.at(value.timestamp() * 1_000, "%Y-%m-%d %H:%M:%S") if name.endswith("_at") and value is not None
              else _cell(value) for name, value in row.items()]

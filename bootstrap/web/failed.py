@@ -104,9 +104,9 @@ class Failures:
         """Start empty."""
         self._lock = threading.Lock()
         self._counted = Counted()
-        self._so_far: Counted | None = None  # while a thread counts
+        self._partial: Counted | None = None  # while a thread counts
         self._checked_ms: int | None = None
-        self._believes = True  # use the leader's counts
+        self._use_stored = True  # use the leader's counts
         self._gone: set[str] = set()
         self._sums: tuple[Counted | None, dict[str, Count]] = (None, {})
         self._newest: dict[tuple[str, int], JobRecord] = {}
@@ -117,18 +117,18 @@ class Failures:
         """Update and return the summary. `failed` is the store's current total. Raises StoreUnavailable."""
         with self._lock:
             found = self._read(store, failed, now_ms)
-            if self._believes and self._so_far is None and any(one.key not in self._sums[1] for one in found.groups):
+            if self._use_stored and self._partial is None and any(one.key not in self._sums[1] for one in found.groups):
                 _log.info("the leader groups failures by cause differently, as it lacks a payload key or is "
                           "of another version: they are counted here")
-                self._believes, self._counted = False, Counted()
+                self._use_stored, self._counted = False, Counted()
                 return self._read(store, failed, now_ms)
             return found
 
     def _read(self, store: JobStore, failed: int, now_ms: int) -> Failed:
-        if self._so_far is None:
+        if self._partial is None:
             self._count(store, failed, now_ms)
         self._checked_ms = now_ms
-        counted, whole = self._so_far or self._counted, self._so_far is None
+        counted, whole = self._partial or self._counted, self._partial is None
         if self._sums[0] is not counted:
             self._sums = counted, added(one.counts for one in counted.slices)
             self._repeats = {}
@@ -141,13 +141,13 @@ class Failures:
                  for known in self._groups(store, sums, now_ms)}
         self._repeats |= {job.id: has_listed_cause(store, job) for job in found.values() if job.id not in self._repeats}
         own = {known: job for known, job in found.items() if not self._repeats[job.id]}
-        helps = remedies(store, list(own.values()))
-        groups = tuple(Group(known, helps[job.id], self._outcome(known, records), doubt) for known, job in own.items())
+        advice = remedies(store, list(own.values()))
+        groups = tuple(Group(known, advice[job.id], self._outcome(known, records), doubt) for known, job in own.items())
         return Failed(groups, len(sums) - len(found) + len(own), counted.jobs, whole, rare + counted.unread,
                       sum(known.jobs for known in found if known not in own))
 
     def _count(self, store: JobStore, failed: int, now_ms: int) -> None:
-        if failed > 0 and self._believes and (self._checked_ms is None or now_ms - self._checked_ms > _OLD_MS):
+        if failed > 0 and self._use_stored and (self._checked_ms is None or now_ms - self._checked_ms > _OLD_MS):
             try:
                 leaders = read_counted(store)
             except CodecError as error:
@@ -162,20 +162,20 @@ class Failures:
         else:
             threading.Thread(target=self._go_on, args=(counting, steps[-1]), name="callboard-causes",
                              daemon=True).start()
-            self._so_far = steps[-1]
+            self._partial = steps[-1]
 
     def _go_on(self, counting: Iterator[Counted], last: Counted) -> None:
         found = self._counted
         try:
             for last in counting:  # noqa: PLR1704 - there may be none
                 with self._lock:
-                    self._so_far = last
+                    self._partial = last
             found = last
         except QueueError as error:
             _log.warning("counting failed jobs was interrupted; the next page view restarts it: %s", error.message)
         finally:
             with self._lock:
-                self._counted, self._so_far = found, None
+                self._counted, self._partial = found, None
 
     def _groups(self, store: JobStore, sums: Mapping[str, Count], now_ms: int) -> list[Known]:
         """Return the groups, each with the error of its newest job, which is read once."""

@@ -45,13 +45,13 @@ def page(context: PageContext) -> dict[str, Any]:
     own = max(1, failed - parents)
     sentence = f"{count(own, 'job')} failed permanently, for {reasons}." if failed > 0 else (
         "There are no failed jobs.")
-    under = _most(context, groups) if whole else (
+    under = _largest_cause(context, groups) if whole else (
         f"They are being counted: {seen:,} so far." if seen < failed else "They are being counted again.")
     return {"sentence": sentence, "under": under, "rows": [_row(context, group) for group in groups[:ROWS_MAX]],
             "more": number - ROWS_MAX, "rare": rare, "parents": parents}
 
 
-def _most(context: PageContext, groups: Sequence[Group]) -> str:
+def _largest_cause(context: PageContext, groups: Sequence[Group]) -> str:
     if not groups:
         return "A job is listed here when its attempts are used up."
     first = groups[0]

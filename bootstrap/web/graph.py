@@ -27,12 +27,12 @@ GAP: Final = 42
 ROW: Final = 62
 TOP: Final = 32
 """In pixels: a step's width and height, the column gap, the row pitch and the top margin."""
-_NAME: Final = 17
-_WORDS: Final = 21
+_NAME_MAX: Final = 17
+_CAPTION_MAX: Final = 21
 """Characters that fit in a box, for the name and for the caption."""
 _SWEEPS: Final = 8
 _MOVES: Final = 24
-_AIR: Final = 9
+_MARGIN: Final = 9
 _SIGNS: Final = {"asks": "?", "asleep": "z"}
 
 
@@ -102,29 +102,29 @@ def rows(steps: Mapping[str, Step]) -> dict[Place, float]:
     """Assign rows by sweeping back and forth, sorting by neighbours and keeping the order with fewest crossings."""
     column = columns(steps)
     links = [link for chain in chains(steps, column) for link in pairwise(chain)]
-    stands = [Place(name, name, column[name]) for name in steps]
-    places = dict.fromkeys([*stands, *(place for link in links for place in link)])
-    near: dict[Place, tuple[list[Place], list[Place]]] = {place: ([], []) for place in places}
+    vertices = [Place(name, name, column[name]) for name in steps]
+    places = dict.fromkeys([*vertices, *(place for link in links for place in link)])
+    neighbours: dict[Place, tuple[list[Place], list[Place]]] = {place: ([], []) for place in places}
     for a, b in links:
-        near[b][0].append(a)
-        near[a][1].append(b)
+        neighbours[b][0].append(a)
+        neighbours[a][1].append(b)
     order = [[place for place in places if place.column == at] for at in range(max(column.values(), default=-1) + 1)]
-    best, fewest = [list(level) for level in order], _crossings(order, near)
+    best, fewest = [list(level) for level in order], _crossings(order, neighbours)
     for sweep in range(_SWEEPS):
         side = sweep % 2
         for level in reversed(order) if side else order:
             index = {place: at for one in order for at, place in enumerate(one)}
-            level.sort(key=lambda place: _mean([index[one] for one in near[place][side]], index[place]))
-        if (now := _crossings(order, near)) < fewest:
+            level.sort(key=lambda place: _mean([index[one] for one in neighbours[place][side]], index[place]))
+        if (now := _crossings(order, neighbours)) < fewest:
             best, fewest = [list(level) for level in order], now
-    return _settled(best, {place: [*before, *after] for place, (before, after) in near.items()})
+    return _settled(best, {place: [*before, *after] for place, (before, after) in neighbours.items()})
 
 
-def _crossings(order: Sequence[Sequence[Place]], near: Mapping[Place, tuple[list[Place], list[Place]]]) -> int:
+def _crossings(order: Sequence[Sequence[Place]], neighbours: Mapping[Place, tuple[list[Place], list[Place]]]) -> int:
     index = {place: at for level in order for at, place in enumerate(level)}
     found = 0
     for level in order:
-        ends = [(at, index[other]) for at, place in enumerate(level) for other in near[place][1]]
+        ends = [(at, index[other]) for at, place in enumerate(level) for other in neighbours[place][1]]
         found += sum((a - c) * (b - d) < 0 for at, (a, b) in enumerate(ends) for c, d in ends[at + 1:])
     return found
 
@@ -133,7 +133,7 @@ def _mean(values: Sequence[float], otherwise: float) -> float:
     return sum(values) / len(values) if values else otherwise
 
 
-def _settled(order: Sequence[Sequence[Place]], near: Mapping[Place, Sequence[Place]]) -> dict[Place, float]:
+def _settled(order: Sequence[Sequence[Place]], neighbours: Mapping[Place, Sequence[Place]]) -> dict[Place, float]:
     """Move each vertex towards its neighbours, as far as those above and below allow."""
     row = {place: float(at) for level in order for at, place in enumerate(level)}
     for move in range(_MOVES):
@@ -141,7 +141,7 @@ def _settled(order: Sequence[Sequence[Place]], near: Mapping[Place, Sequence[Pla
             for at, place in enumerate(level):
                 least = row[level[at - 1]] + 1 if at else -math.inf
                 most = row[level[at + 1]] - 1 if at + 1 < len(level) else math.inf
-                row[place] = max(least, min(most, _mean([row[one] for one in near[place]], row[place])))
+                row[place] = max(least, min(most, _mean([row[one] for one in neighbours[place]], row[place])))
     top = min(row.values(), default=0.0)
     return {place: round((at - top) * 4) / 4 for place, at in row.items()}
 
@@ -155,7 +155,7 @@ def graph(steps: Mapping[str, Step], now: str) -> Markup:
     edges = "".join(_edge([corner[place] for place in chain], done=steps[chain[0].source].state == "completed")
                     for chain in chains(steps, column))
     at = {name: corner[Place(name, name, column[name])] for name in steps}
-    boxes = "".join(_box(name, step, at[name]) for name, step in steps.items())
+    boxes = "".join(_step_svg(name, step, at[name]) for name, step in steps.items())
     line, pin = frontier([(step, *at[name]) for name, step in steps.items()], height)
     size = f'viewBox="0 0 {number(width)} {number(height)}" width="{number(width)}" height="{number(height)}"'
     return Markup(  # noqa: S704 - numbers and escaped text
@@ -172,7 +172,7 @@ def _edge(points: Sequence[tuple[float, float]], *, done: bool) -> str:
     return f'<path class="edge {"over" if done else "open"}" d="{path}"/>'
 
 
-def _box(name: str, step: Step, corner: tuple[float, float]) -> str:
+def _step_svg(name: str, step: Step, corner: tuple[float, float]) -> str:
     x, y = corner
     done = ""
     if step.state == "running" and step.fraction:
@@ -185,8 +185,8 @@ def _box(name: str, step: Step, corner: tuple[float, float]) -> str:
     return (f'<a href="{escape(step.href)}" class="step {f"{step.state} {step.mark}".strip()}">'
             f'<title>{escape(name)}: {escape(step.text + after)}</title>'
             f'<rect x="{number(x)}" y="{number(y)}" width="{BOX}" height="{HIGH}" rx="4"/>{done}'
-            f'<text class="name" x="{number(x + 10)}" y="{number(y + 18)}">{escape(fitted(name, _NAME))}</text>'
-            f'<text x="{number(x + 10)}" y="{number(y + 34)}">{escape(fitted(step.text, _WORDS))}</text></a>')
+            f'<text class="name" x="{number(x + 10)}" y="{number(y + 18)}">{escape(fitted(name, _NAME_MAX))}</text>'
+            f'<text x="{number(x + 10)}" y="{number(y + 34)}">{escape(fitted(step.text, _CAPTION_MAX))}</text></a>')
 
 
 def frontier(steps: Sequence[tuple[Step, float, float]], height: float) -> tuple[str, float]:
@@ -201,10 +201,10 @@ def frontier(steps: Sequence[tuple[Step, float, float]], height: float) -> tuple
         else:
             stops.append((y, -math.inf, x - GAP / 2))
     wanted = max((least for _, least, _ in stops if least > -math.inf), default=GAP / 2)
-    cuts = sorted({cut for y, _, _ in stops for cut in (y - _AIR, y + HIGH + _AIR)} | {18.0, height - 2})
+    cuts = sorted({cut for y, _, _ in stops for cut in (y - _MARGIN, y + HIGH + _MARGIN)} | {18.0, height - 2})
     path, last, first = "", math.nan, wanted
     for above, below in pairwise(cuts):
-        beside = [(least, most) for y, least, most in stops if y - _AIR < below and y + HIGH + _AIR > above]
+        beside = [(least, most) for y, least, most in stops if y - _MARGIN < below and y + HIGH + _MARGIN > above]
         x = max([min([wanted, *(most for _, most in beside)]), *(least for least, _ in beside)])
         if math.isnan(last):
             path, first = f"M{number(x)} 18", x

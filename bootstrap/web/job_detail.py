@@ -242,7 +242,7 @@ def _actions(context: PageContext, record: JobRecord) -> list[Ask]:
     return [*retry, *buttons(context, names, fields)]
 
 
-def _ask_now(fields: Mapping[str, str]) -> Ask:
+def _retry_now_button(fields: Mapping[str, str]) -> Ask:
     return Ask("retry-now", "Retry now", "", {name: field(fields, name) for name in ("job", "epoch", "seq")},
                tone="main")
 
@@ -252,7 +252,7 @@ def _retry_now(fields: Mapping[str, str]) -> RetryFailed:
     return RetryFailed(field(fields, "job"), Token(number_in(fields, "epoch"), number_in(fields, "seq")))
 
 
-bring({"retry-now": Command(Role.OPERATE, _ask_now, gives(_retry_now), lambda to,
+bring({"retry-now": Command(Role.OPERATE, _retry_now_button, gives(_retry_now), lambda to,
                             fields: to.job(field(fields, "job")))})
 
 
@@ -262,16 +262,16 @@ def _runs(context: PageContext, record: JobRecord, scale: Scale) -> list[Run]:
     before_ms, number = record.pushed_ms, 0
     for run in record.history:
         number += bool(run.assigned_ms)
-        found.append(_past(run, number, before_ms, scale))
+        found.append(_past_run(run, number, before_ms, scale))
         before_ms = run.ended_ms
     if record.token is not None and all(run.token != record.token for run in record.history):
-        found.append(_last(context, record, number + 1, before_ms, scale))
+        found.append(_last_run(context, record, number + 1, before_ms, scale))
     elif record.finished_ms is None:
-        found.append(_to_come(context, record, number + 1, before_ms, scale))
+        found.append(_next_run(context, record, number + 1, before_ms, scale))
     return found or [Run("None", "it waited until its end", "", charts.lane([charts.Stretch(0, 100, "waits")]))]
 
 
-def _past(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:
+def _past_run(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:
     words, kind = next((wording for event, wording in _ENDS.items() if event.value == run.end), (run.end, "ran"))
     if run.error is not None and run.end == Event.RELEASE.value:
         words, kind = "its node stopped; no attempt was used", "lost"
@@ -284,7 +284,7 @@ def _past(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:
     return Run(name, words, span(run.ended_ms - begun_ms) if run.assigned_ms else "", lane)
 
 
-def _last(context: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
+def _last_run(context: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
     """Return the run that is in progress, or that completed the job."""
     begun_ms = record.started_ms or record.taken_ms or record.assigned_ms or scale.end_ms
     runs = record.state is JobState.RUNNING
@@ -300,7 +300,7 @@ def _last(context: PageContext, record: JobRecord, number: int, before_ms: int, 
         charts.lane([charts.Stretch(0, AHEAD, "hope")] if done_ms is not None else []))
 
 
-def _to_come(context: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
+def _next_run(context: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
     past = charts.lane([charts.Stretch(scale.at(before_ms), 100, "waits")])
     guess = charts.lane([charts.Stretch(0, AHEAD, "waits"), charts.Stretch(AHEAD, AHEAD, "due")])
     if is_asleep(record):

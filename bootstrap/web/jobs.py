@@ -88,19 +88,19 @@ def page(context: PageContext) -> dict[str, Any]:
         raise ElsewhereError(context.to.job(text))
     if query.state and query.state not in STATES:
         raise NotFound(f"there is no state {query.state[:60]!r}; there are {', '.join(STATES)}")
-    skip = int(summary) if (summary := context.query.get("skip", "")[:9]).isdecimal() else 0
+    skip = int(digits) if (digits := context.query.get("skip", "")[:9]).isdecimal() else 0
     found = find(context, text, SCAN_MAX if query.searches else SHOWN_MAX, after, skip=skip)
     number = len(found.targets) if query.searches else _count(context, query.state, query.queue)
     named = [] if after or skip else matching_names(context, query)
     return {
         "query": text, "state": query.state, "states": _states(context), "named": named,
         "sentence": _sentence(found, query, number, later=bool(after) and query.searches),
-        "under": _under(found, query, number, skip) + _tag_hint(context, query), "actions": [] if after or skip
+        "under": _subheading(found, query, number, skip) + _tag_hint(context, query), "actions": [] if after or skip
         else _actions(context, query, number, found), "titles": _TITLES.get(query.state, ("State", "When")),
         "rows": [_row(context, job, query.state, found.steps.get(job.id)) for job in found.shown],
         "menus": menus(context, query, found, _STATES),
         "step": query.step, "links": search_links(context, query, found),
-        "onward": _onward(context, query, found, skip), "hints": narrower(context, query, found.shown),
+        "onward": _next_link(context, query, found, skip), "hints": narrower(context, query, found.shown),
         "files": [(kind.upper(), context.to.page(f"jobs.{kind}", q=text)) for kind in KINDS],
         "repairs": context.read(repairs_of, tuple(job.id for job in found.shown)),
         "wider": [] if found.shown else wider(context, query),
@@ -109,7 +109,7 @@ def page(context: PageContext) -> dict[str, Any]:
     }
 
 
-def _onward(context: PageContext, query: Query, found: Found, skip: int) -> SearchLink | None:
+def _next_link(context: PageContext, query: Query, found: Found, skip: int) -> SearchLink | None:
     """Return a link to more matches among the scanned jobs, or else one that continues the scan."""
     here = {"q": query.text, **({"after": after} if (after := context.query.get("after")) else {})}
     if query.searches and (left := len(found.targets) - skip - SHOWN_MAX) > 0:
@@ -157,7 +157,7 @@ def _tag_hint(context: PageContext, query: Query) -> str:
     return ""
 
 
-def _under(found: Found, query: Query, number: int, skip: int) -> str:
+def _subheading(found: Found, query: Query, number: int, skip: int) -> str:
     if not query.searches:
         return f"{len(found.shown):,} are shown." if number > len(found.shown) else ""
     scanned = f"{found.scanned:,} {query.state + ' ' if query.state and not found.tag else ''}job"

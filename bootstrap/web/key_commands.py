@@ -39,17 +39,17 @@ def limit_fields(limit: KeyLimit | None) -> dict[str, str]:
                                      if number is not None}
 
 
-def button(order: str, label: str, key: str, was: Fields, tone: str = "") -> Ask:
+def button(command: str, label: str, key: str, was: Fields, tone: str = "") -> Ask:
     """Build a button. `was` has the fields of the command that would undo it."""
-    return Ask(order, label, "", {"key": key, **{_WAS + name: value for name, value in was.items()}}, tone=tone)
+    return Ask(command, label, "", {"key": key, **{_WAS + name: value for name, value in was.items()}}, tone=tone)
 
 
 def undo(query: Fields) -> Ask:
     """Build the button that undoes the command described in a URL."""
     was = {name.removeprefix(_WAS): value for name, value in query.items() if name.startswith(_WAS)}
-    order = LIMIT if query.get("did") == LIMIT else STOP if was.get("until") else START
-    return Ask(order, "Undo", "", {"key": query.get("of", ""), "undoes": "yes",
-                                   **{name: was[name] for name in _SENT[order] if name in was}})
+    command = LIMIT if query.get("did") == LIMIT else STOP if was.get("until") else START
+    return Ask(command, "Undo", "", {"key": query.get("of", ""), "undoes": "yes",
+                                     **{name: was[name] for name in _SENT[command] if name in was}})
 
 
 def _back(to: Links, fields: Fields) -> str:

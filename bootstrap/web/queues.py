@@ -126,22 +126,22 @@ def page(context: PageContext) -> dict[str, Any]:
     queue = snapshot.queue(name)
     if queue is None:
         raise NotFound(f"there is no queue {name[:200]!r}")
-    counts, running, nexts = context.reads.get(("queue", name), lambda: _read(context, name))
+    counts, running, upcoming = context.reads.get(("queue", name), lambda: _read(context, name))
     reason = blocked_queues(snapshot.status).get(name)
     pools = [(node.node, pool) for node in snapshot.status.nodes for pool in node.pools if name in pool.queues]
-    line, fast = snapshot.history.queue(name), pace_of(snapshot, name)
+    line, rates = snapshot.history.queue(name), pace_of(snapshot, name)
     minutes = None if reason else empties(snapshot, queue)
     return {
         "title": name, "queue": name, "names": _names(queues, name), "held": _held(context, queue),
         "sentence": _sentence(context, queue, reason, minutes), "tenants": _tenants(context, queue),
-        "under": _under(context, line, pools) + _hours(queue) + _needs(context, queue),
-        "rows": _rows(context, queue, line, fast, minutes, pools),
-        "choices": _choices(context, queue, fast, [pool.slots for _, pool in pools]), "depth": counts.max_depth,
+        "under": _subheading(context, line, pools) + _hours(queue) + _role_hint(context, queue),
+        "rows": _rows(context, queue, line, rates, minutes, pools),
+        "choices": _choices(context, queue, rates, [pool.slots for _, pool in pools]), "depth": counts.max_depth,
         "aging": counts.aging_s, "actions": _actions(context, queue),
         "ordered": ", ".join(f"{slots:,} on {'each node' if node == '*' else node}" for node, slots in
                              sorted(queue.ordered.items())), "unscale": COMMANDS["unscale"].ask({"queue": name}),
         "running": [context.line(one, _since(context, one)) for one in running],
-        "nexts": [context.line(one, f"waits {snapshot.age(one.due_ms)}") for one in nexts],
+        "nexts": [context.line(one, f"waits {snapshot.age(one.due_ms)}") for one in upcoming],
         "commands": recent_commands(context, name),
     }
 
@@ -190,13 +190,13 @@ def _sentence(context: PageContext, queue: QueueView, reason: Stuck | None, minu
         return f"{waits}{runs if queue.running else ''}."
     some = f", {queue.waits.limit.jobs:,} of them" if queue.ready else ""
     why = f"{some} for {queue.waits.limits}" if queue.waits.keys else ""
-    goes = describe_stop(context.now, queue, lambda minutes: empty_at(context, minutes)) or (
+    trend = describe_stop(context.now, queue, lambda minutes: empty_at(context, minutes)) or (
         f"it grows by {queue.grows:,} a minute" if queue.grows else
         f"at this pace it is empty at {empty_at(context, minutes)}" if minutes is not None else "")
-    return f"{wait} in {queue.queue}{why}{'; ' * bool(goes)}{goes}."
+    return f"{wait} in {queue.queue}{why}{'; ' * bool(trend)}{trend}."
 
 
-def _needs(context: PageContext, queue: QueueView) -> str:
+def _role_hint(context: PageContext, queue: QueueView) -> str:
     """Explain a missing Resume button."""
     return " It takes the role operate to resume it." if queue.paused and not context.may(Role.OPERATE) else ""
 
@@ -215,7 +215,7 @@ def _held(context: PageContext, queue: QueueView) -> list[Held]:
                  context.now.age(wait.since_ms), links) for wait, what, links in kinds if wait.jobs and queue.apart]
 
 
-def _under(context: PageContext, line: QueueLine, pools: Sequence[tuple[str, PoolStatus]]) -> str:
+def _subheading(context: PageContext, line: QueueLine, pools: Sequence[tuple[str, PoolStatus]]) -> str:
     """Describe the queue's slots and, if no other queue shares them, the mean job duration."""
     if not pools:
         return "No node serves it: start one with --queue, or wait for one."
@@ -244,7 +244,7 @@ def _busy(context: PageContext, pools: Iterable[tuple[str, PoolStatus]]) -> list
     return [sum(column) for column in zip(*(line for line in lines if line), strict=True)]
 
 
-def _rows(context: PageContext, queue: QueueView, line: QueueLine, fast: Pace | None, minutes: float | None,
+def _rows(context: PageContext, queue: QueueView, line: QueueLine, rates: Pace | None, minutes: float | None,
           pools: Sequence[tuple[str, PoolStatus]]) -> list[ForecastRow]:
     snapshot = context.now
     waiting = [one or 0 for one in line.waiting]
@@ -252,8 +252,8 @@ def _rows(context: PageContext, queue: QueueView, line: QueueLine, fast: Pace | 
     top = max([*waiting, due, 1])
     slots = sum(pool.slots for _, pool in pools)
     busy = _busy(context, pools) or [0.0] * len(waiting)
-    rate = round(fast.ended) if fast else 0
-    new = round(fast.came) if fast else 0
+    rate = round(rates.ended) if rates else 0
+    new = round(rates.came) if rates else 0
     return [
         ForecastRow("Waiting", "; ".join(queue.apart), waiting_text(queue) or "0",
                     charts.area(waiting, top, "Jobs that waited, by the minute"),
@@ -270,7 +270,7 @@ def _rows(context: PageContext, queue: QueueView, line: QueueLine, fast: Pace | 
     ]
 
 
-def _choices(context: PageContext, queue: QueueView, fast: Pace | None, slots: Sequence[int]) -> list[Choice]:
+def _choices(context: PageContext, queue: QueueView, rates: Pace | None, slots: Sequence[int]) -> list[Choice]:
     """Offer half, the same and more slots. Offer nothing if no node serves the queue."""
     if not slots:
         return []
@@ -279,7 +279,7 @@ def _choices(context: PageContext, queue: QueueView, fast: Pace | None, slots: S
     for number in sorted({now // 2, now, max(1, now * 2), max(2, now * 4)}):
         minutes = empties(context.now, queue, number / now) if now else None
         text = f"empty at {empty_at(context, minutes)}" if minutes is not None else (
-            "falls behind" if fast and queue.waits.due and fast.ended and not queue.closed else "")
+            "falls behind" if rates and queue.waits.due and rates.ended and not queue.closed else "")
         if not number:
             text = "nothing starts"
         elif queue.waits.keys and not queue.ready and number != now:  # slots are not the bottleneck

@@ -17,7 +17,7 @@ OLD_S: Final = 30.0
 """The maximum age of a stale value served during a refresh. Beyond it, requests wait."""
 
 
-class _Place:
+class _Entry:
     """A cache entry."""
 
     def __init__(self) -> None:
@@ -35,30 +35,30 @@ class Round:
         self.until_s = self.began_s + FRESH_S
         self._before = before
         self._lock = threading.Lock()
-        self._places: dict[Hashable, _Place] = {}
+        self._entries: dict[Hashable, _Entry] = {}
 
     def get(self, key: Hashable, read: Callable[[], T]) -> T:
         """Return the result of `read`, called once per round. Exceptions are not cached."""
         with self._lock:
-            place = self._places.setdefault(key, _Place())
-        before = self._found_before(key)
-        if not place.lock.acquire(blocking=not before):
+            entry = self._entries.setdefault(key, _Entry())
+        before = self._stale_values(key)
+        if not entry.lock.acquire(blocking=not before):
             found: T = before[0]
             return found
         try:
-            if not place.values:
+            if not entry.values:
                 began_s = self._clock()
-                place.values.append(read())
+                entry.values.append(read())
                 ended_s = self._clock()
                 self.until_s = max(self.until_s, 2 * ended_s - began_s)  # a slow store is read half of the time at most
-            made: T = place.values[0]
+            made: T = entry.values[0]
             return made
         finally:
-            place.lock.release()
+            entry.lock.release()
 
-    def _found_before(self, key: Hashable) -> list[Any]:
-        place = None if self._before is None else self._before._places.get(key)  # noqa: SLF001 - same class
-        return [] if place is None else place.values
+    def _stale_values(self, key: Hashable) -> list[Any]:
+        entry = None if self._before is None else self._before._entries.get(key)  # noqa: SLF001 - same class
+        return [] if entry is None else entry.values
 
     def end(self) -> None:
         """Drop the previous round, or all rounds would stay in memory."""
@@ -82,8 +82,8 @@ class Reads:
                 return last
             if last is not None:
                 last.end()
-            helps = last if last is not None and now_s - last.began_s < OLD_S else None
-            self._round = Round(self._clock, helps)
+            previous = last if last is not None and now_s - last.began_s < OLD_S else None
+            self._round = Round(self._clock, previous)
             return self._round
 
     def renew(self) -> None:

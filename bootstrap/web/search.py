@@ -51,7 +51,7 @@ _ORDERED: Final = frozenset({JobState.WAITING, JobState.DELAYED, JobState.READY,
                              JobState.CANCELLED})
 _INDEX: Final = "tag"
 """The tag index, searched first like another state. Its cursor is a position in `Query.tags` and a `tags.Mark`."""
-_IN_INDEX: Final = re.compile(r"(\d)\.(-?\d{1,16})\.(\d{1,9})")
+_INDEX_CURSOR: Final = re.compile(r"(\d)\.(-?\d{1,16})\.(\d{1,9})")
 _ANY_STATE: Final = "any"
 """The scan of all states at once, which also finds a job that changes its state meanwhile."""
 _SEVERAL: Final = "*"
@@ -118,7 +118,7 @@ class Query:
             return True
         sees = context.person.sees
         texts = _texts(context.shown(job) if sees else job, sees=sees)
-        return all(_is_so(term, self.as_tags[term], texts) for term in terms)
+        return all(_term_matches(term, self.as_tags[term], texts) for term in terms)
 
     def other_case_in(self, job: JobRecord) -> str:
         """Return the job's tag or tenant that a term names in another case, or an empty string."""
@@ -147,7 +147,7 @@ def _as_tag(key: str, value: str) -> str:
     return (tag if "*" in tag else stored_tag(tag)).lower()
 
 
-def _is_so(term: Term, tag: str, texts: Mapping[str, tuple[str, ...]]) -> bool:
+def _term_matches(term: Term, tag: str, texts: Mapping[str, tuple[str, ...]]) -> bool:
     among = texts.get(term.key, ()) if term.key else [text for one in texts.values() for text in one]
     return fits(term, among) or fits(Term("tag", tag), texts["tag"])
 
@@ -252,7 +252,7 @@ class _Search:
         marks = _marks_in(after, self.query) if after else _first_marks(store, self.query)
         if _INDEX in marks:
             tag, mark = _in_index(marks[_INDEX], self.query)
-            self._go(marks, _INDEX, _indexed(store, self.query, tag, mark, self.left), self.left)
+            self._scan(marks, _INDEX, _indexed(store, self.query, tag, mark, self.left), self.left)
             self.left = 0 if _INDEX in marks else min(self.left, BESIDE_INDEX)
         for _ in range(2):  # the second pass gives unused budget to earlier states too
             self._share(marks)
@@ -268,18 +268,18 @@ class _Search:
             most = -(-self.left // (len(states) - number))
             if most <= 0 or (self.scanned and time.monotonic() > self.until_s):
                 return
-            self._go(marks, name, _slices(self.context, STATES.get(name), self.query.queue, most, marks[name]), most)
+            self._scan(marks, name, _slices(self.context, STATES.get(name), self.query.queue, most, marks[name]), most)
 
-    def _go(self, marks: dict[str, str], name: str, slices: Iterator[tuple[Sequence[JobRecord], str]],
-            most: int) -> None:
+    def _scan(self, marks: dict[str, str], name: str, slices: Iterator[tuple[Sequence[JobRecord], str]],
+              most: int) -> None:
         """Scan about `most` jobs, then update the source's cursor, or remove it at the end."""
         query, scanned, marks[name] = self.query, 0, ""
-        for jobs, goes_on in slices:
+        for jobs, cursor in slices:
             scanned += len(jobs)
             self._keep([job for job in jobs if (name != _INDEX or query.covers(job))
                         and query.matches(self.context, job)])
-            marks[name] = goes_on
-            if not goes_on or scanned >= most or time.monotonic() > self.until_s:
+            marks[name] = cursor
+            if not cursor or scanned >= most or time.monotonic() > self.until_s:
                 break
         if not marks[name]:
             del marks[name]
@@ -325,7 +325,7 @@ def _index_text(number: int, mark: tags.Mark) -> str:
 
 def _in_index(text: str, query: Query) -> tuple[str, tags.Mark]:
     """Parse an index cursor. Raises InvalidArgument."""
-    match = _IN_INDEX.fullmatch(text)
+    match = _INDEX_CURSOR.fullmatch(text)
     if match is None or int(match[1]) >= len(query.tags) or abs(int(match[2])) > NUMBER_MAX:
         raise InvalidArgument(f"invalid page cursor {text[:60]!r}")
     return query.tags[int(match[1])], tags.Mark(int(match[2]), int(match[3]))

@@ -93,25 +93,25 @@ def _mac(key: bytes, text: str) -> str:
 class Passwords:
     """Password sessions, valid for twelve hours on any dashboard with the same users."""
 
-    def __init__(self, people: Users, keys: Sequence[str] = ("",)) -> None:
+    def __init__(self, users: Users, keys: Sequence[str] = ("",)) -> None:
         """Use the cluster's `keys`: the first signs, and any of them verifies."""
-        self._people = people
+        self._users = users
         self._secrets = keys
         self._lock = threading.Lock()
         self._ended: dict[str, int] = {}
-        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._attempts = asyncio.Semaphore(AT_ONCE)
 
     def who(self, request: Request) -> tuple[str, str] | None:
         """Return the signed-in user's name and current role, or None."""
-        going_on = self._sessions(request).values()
-        newest = max(going_on, key=lambda session: session.until_s, default=None)
-        account = None if newest is None else self._people.find(newest.name)
+        sessions = self._sessions(request).values()
+        newest = max(sessions, key=lambda session: session.until_s, default=None)
+        account = None if newest is None else self._users.find(newest.name)
         return None if account is None else (account.person.name, account.person.role.name.lower())
 
     async def begin(self, name: str, password: str) -> tuple[str, str] | None:
         """Sign in and return the cookie's name and value, or None if the credentials are wrong."""
-        async with self._turns:
-            account = await run_in_threadpool(self._people.find, name)
+        async with self._attempts:
+            account = await run_in_threadpool(self._users.find, name)
             hashed = "" if account is None else account.hashed
             if not await run_in_threadpool(is_password, password, hashed):
                 await asyncio.sleep(WRONG_S)
@@ -142,7 +142,7 @@ class Passwords:
 
     def _keys(self, name: str) -> list[bytes]:
         """Return a user's signing keys. A user without a password gets none: anyone could derive them."""
-        account = self._people.find(name)
+        account = self._users.find(name)
         if account is None or not account.hashed:
             return []
         return [key_of(name, account.hashed, secret) for secret in self._secrets]
@@ -153,7 +153,7 @@ def asked_for(page: str, query: Mapping[str, str]) -> dict[str, str]:
     return {"to": f"{page}?{urlencode(query)}" if query else page} if page or query else {}
 
 
-def goes_on(to: Links, place: str, pages: Collection[str]) -> str:
-    """Return the redirect target after sign-in. It is always a dashboard page, whatever `place` contains."""
-    page, _, query = place.partition("?")
+def goes_on(to: Links, target: str, pages: Collection[str]) -> str:
+    """Return the redirect target after sign-in. It is always a dashboard page, whatever `target` contains."""
+    page, _, query = target.partition("?")
     return to.page(page, **dict(parse_qsl(query, keep_blank_values=True))) if page in pages else to.page("")

@@ -122,14 +122,14 @@ class Authenticator:
             await self._app(scope, receive, send)
             return
         peer = str((scope.get("client") or ("",))[0])
-        believed = self._proxies.has_address(peer) or (
+        is_trusted = self._proxies.has_address(peer) or (
             self._proxies.by_name and await run_in_threadpool(self._proxies.has_name, peer))
-        headers = Headers(scope=scope) if believed else Headers()
+        headers = Headers(scope=scope) if is_trusted else Headers()
         below = self._path or prefix_of(headers)
         path, up = inside(scope["path"], below, self._pages)
         given: dict[str, Any] = {
             "path": path, "root_path": "", "scheme": scheme_of(headers) or scope["scheme"],
-            ARRIVAL: RequestOrigin(below or up, peer, believed, hosts_of(headers)),
+            ARRIVAL: RequestOrigin(below or up, peer, is_trusted, hosts_of(headers)),
         }
         await self._app({**scope, **given}, receive, send)
 
@@ -142,17 +142,17 @@ def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
     """
     address = config.get("web_address") or DEFAULT_ADDRESS
     host, _ = address_of(address)
-    users, header = config.get("web_users"), config.get("web_user_header")
-    if not users and not header and not is_loopback(host):
+    file, header = config.get("web_users"), config.get("web_user_header")
+    if not file and not header and not is_loopback(host):
         raise InvalidArgument(f"{address} can be reached from other machines, but has no authentication: name the "
                               "users who may sign in (--users FILE), or the header in which a proxy names them "
                               "(--user-header)")
-    people = Users(Path(users)) if users else None
+    users = Users(Path(file)) if file else None
     role, passwords = str(config.get("web_role") or "read"), None
     if header:
-        login = _by_proxy(header, people, role)
-    elif people is not None:
-        passwords = Passwords(people, [key.strip() for key in config.cluster_key.split(",")])
+        login = _by_proxy(header, users, role)
+    elif users is not None:
+        passwords = Passwords(users, [key.strip() for key in config.cluster_key.split(",")])
         login = passwords.who
     else:
         login = _as_this_user(role)
@@ -200,23 +200,23 @@ def _words(config: Config, name: str) -> list[str]:
     return [word for text in config.get(name) or () for word in text.replace(",", " ").split()]
 
 
-def _by_proxy(header: str, people: Users | None, role: str) -> Login:
+def _by_proxy(header: str, users: Users | None, role: str) -> Login:
     """Return a login that takes the user's name from a trusted proxy's header."""
 
     def login(request: Request) -> Who:
-        arrival = RequestOrigin.of(request.scope)
-        if not arrival.believed:
-            raise RefusedError(f"a proxy authenticates users, and this request comes from {arrival.peer}, which is not "
+        origin = RequestOrigin.of(request.scope)
+        if not origin.believed:
+            raise RefusedError(f"a proxy authenticates users, and this request comes from {origin.peer}, which is not "
                                "a trusted proxy (--proxy)")
-        names = {_read(value) for value in request.headers.getlist(header)} - {""}
+        names = {_decode_header(value) for value in request.headers.getlist(header)} - {""}
         if len(names) != 1:
             raise RefusedError(f"the proxy sends no name in the header {header}" if not names else
                                f"the header {header} came with several names: the proxy must replace what browsers "
                                "send")
         name = names.pop()
-        if people is None:
+        if users is None:
             return name, role
-        account = people.find(name)
+        account = users.find(name)
         if account is None:
             raise RefusedError(f"{printable(name[:BY_MAX])!r} is not in the file of users")
         return name, account.person.role.name.lower()
@@ -224,7 +224,7 @@ def _by_proxy(header: str, people: Users | None, role: str) -> Login:
     return login
 
 
-def _read(value: str) -> str:
+def _decode_header(value: str) -> str:
     """Decode a header value. Most proxies send UTF-8, which arrives decoded as Latin-1."""
     try:
         return value.encode("latin-1").decode().strip()

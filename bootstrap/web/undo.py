@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from callboard.web.page_context import Links, PageContext
 
 _KINDS: Final = {kind.__name__: kind for kind in MESSAGES}
-_PLACE: Final = ("at", "span")
+_VIEW_PARAMETERS: Final = ("at", "span")
 """The URL parameters that return the user to the same view."""
 
 
@@ -43,38 +43,38 @@ class Serving(NamedTuple):
 
 def undo_button(context: PageContext, one: Changed) -> Ask | None:
     """Return the undo button for a subject's latest change, or None if nothing can be undone."""
-    place = {name: context.query[name] for name in _PLACE if name in context.query}
+    view = {name: context.query[name] for name in _VIEW_PARAMETERS if name in context.query}
     if one.what == DEPLOY:
         version = str(one.fields.get("version"))
         serving = context.read(_serving)
         new = _with_version(serving, one.about, version)
         return None if not new or one.before is None else _drain_new({
             "app": one.about, "version": version, "nodes": some(new, len(new), 4),
-            "left": str(len(serving) - len(new)), **place})
+            "left": str(len(serving) - len(new)), **view})
     if one.before is None or one.what not in _KINDS:
         return None
     ends = one.fields.get("until_ms"), one.before.get("until_ms")
     if any(isinstance(until_ms, int) and until_ms <= context.now.now_ms for until_ms in ends):  # an expired stop
         return None
     try:
-        return _set_back({"change": json.dumps([one.what, one.about, dict(one.fields), dict(one.before)]), **place})
+        return _set_back({"change": json.dumps([one.what, one.about, dict(one.fields), dict(one.before)]), **view})
     except InvalidArgument:  # written by a version with different commands
         return None
 
 
-def _place(fields: Fields) -> dict[str, str]:
-    return {name: fields[name] for name in _PLACE if fields.get(name)}
+def _view(fields: Fields) -> dict[str, str]:
+    return {name: fields[name] for name in _VIEW_PARAMETERS if fields.get(name)}
 
 
 def _to_changes(to: Links, fields: Fields) -> str:
-    return to.page("changes", **_place(fields))
+    return to.page("changes", **_view(fields))
 
 
 # Admin commands
 
 
 class _Undoing(NamedTuple):
-    about: str
+    subject: str
     given: Message
     before: Message
 
@@ -83,8 +83,8 @@ def _undoing(fields: Fields) -> _Undoing:
     """Parse a button's fields. Raises InvalidArgument."""
     try:
         match json.loads(field(fields, "change")):
-            case [str(what), str(about), dict() as given, dict() as before] if what in _KINDS:
-                found = _Undoing(about, message_from(_KINDS[what], cast("dict[str, Any]", given)),
+            case [str(what), str(subject), dict() as given, dict() as before] if what in _KINDS:
+                found = _Undoing(subject, message_from(_KINDS[what], cast("dict[str, Any]", given)),
                                  message_from(_KINDS[what], cast("dict[str, Any]", before)))
             case _:
                 raise InvalidArgument("this change can't be undone")
@@ -95,25 +95,25 @@ def _undoing(fields: Fields) -> _Undoing:
 
 
 def _set_back(fields: Fields) -> Ask:
-    about, given, before = _undoing(fields)
+    subject, given, before = _undoing(fields)
     what, was = type(before).__name__, msgspec.structs.asdict(before)
-    done = ChangeText("Somebody", did_of(what, msgspec.structs.asdict(given)), about).text
+    done = ChangeText("Somebody", did_of(what, msgspec.structs.asdict(given)), subject).text
     if (spec := change_spec(what)).switch:
         turn_on, turn_off = spec.undo_labels
-        label = (turn_on if was[spec.switch] else turn_off).format(about)
+        label = (turn_on if was[spec.switch] else turn_off).format(subject)
         question = f"{label.removesuffix('…')}?"
     else:
         value = value_of(what, was)
         label = f"Set it back to {value}…" if value else "Lift it again…"
         question = f"{done}. {label.removesuffix('…')}?"
-    return Ask("set-back", label, question, {"change": fields["change"], **_place(fields)})
+    return Ask("set-back", label, question, {"change": fields["change"], **_view(fields)})
 
 
 def _undo(context: PageContext, fields: Fields) -> None:
     """Undo a change only if it is still in force: the page may be hours old."""
-    about, given, before = _undoing(fields)
+    subject, given, before = _undoing(fields)
     if in_force(context.client.store, before) != given:
-        raise QueueError(f"nothing was set back: {about[:200]} is no longer as that change left it. Its page, or the "
+        raise QueueError(f"nothing was set back: {subject[:200]} is no longer as that change left it. Its page, or the "
                          "newer lines of Changes, say how it is now")
     context.order(msgspec.structs.replace(before, replace=True) if isinstance(before, StopKey) else before)
 
@@ -138,7 +138,7 @@ def _drain_new(fields: Fields) -> Ask:
     return Ask("drain-new", "Drain the new nodes…",
                f"Give the nodes with version {field(fields, 'version')} nothing new: {field(fields, 'nodes')}? What "
                f"they run goes on. {others}",
-               {**{name: field(fields, name) for name in ("app", "version", "nodes", "left")}, **_place(fields)},
+               {**{name: field(fields, name) for name in ("app", "version", "nodes", "left")}, **_view(fields)},
                tone="" if left else "fail")
 
 

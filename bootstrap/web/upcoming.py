@@ -115,7 +115,7 @@ def details(snapshot: Snapshot, at: Callable[[float | None], str]) -> str:
         return ""
     blocked = blocked_queues(status)
     closed = [queue for queue in status.queues if queue.closed and queue.waits.due and queue.queue not in blocked]
-    return _longest_backlog(snapshot, at) + _closed(closed) + _apart(snapshot, at)
+    return _longest_backlog(snapshot, at) + _closed(closed) + _other_waits(snapshot, at)
 
 
 def _longest_backlog(snapshot: Snapshot, at: Callable[[float | None], str]) -> str:
@@ -127,7 +127,7 @@ def _longest_backlog(snapshot: Snapshot, at: Callable[[float | None], str]) -> s
     return f" {queue.queue} is {count(queue.waits.due, 'job')} behind{until}."
 
 
-def _apart(snapshot: Snapshot, at: Callable[[float], str]) -> str:
+def _other_waits(snapshot: Snapshot, at: Callable[[float], str]) -> str:
     """Describe the jobs that wait for limit keys or for other steps."""
     queues = snapshot.status.queues
     keyed = sorted((one for one in queues if one.waits.keys), key=lambda one: -one.waits.limit.jobs)

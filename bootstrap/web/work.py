@@ -52,7 +52,7 @@ _MINUTE_S: Final = 60
 def page(context: PageContext) -> dict[str, Any]:
     """Return the template's variables."""
     if "key" in context.query:
-        return _of_key(context, context.query["key"])
+        return _key_page(context, context.query["key"])
     period, types = period_of(context), job_types(context)
     uses = context.reads.get(("keys", period.scale.name),
                              lambda: key_uses(context.client.store, also=period.total.keys))
@@ -101,7 +101,7 @@ def _toast(context: PageContext, uses: KeyUses) -> tuple[str, Ask | None] | None
     return text, None if query.get("undoes") or over else undo
 
 
-def _of_key(context: PageContext, name: str) -> dict[str, Any]:
+def _key_page(context: PageContext, name: str) -> dict[str, Any]:
     check_key_name(name)
     one = context.read(one_key, name)
     view, keys = one.view, one.keys
@@ -159,16 +159,16 @@ class JobTypes(NamedTuple):
 def job_types(context: PageContext) -> JobTypes:
     """Return the job types for the period in the URL. `types=all` expands the list. Raises StoreUnavailable."""
     period, most = period_of(context), SHOWN_MAX if context.query.get("types") == "all" else SHOWN
-    return context.reads.get(("job types", period.scale.name, most), lambda: _of(period, most))
+    return context.reads.get(("job types", period.scale.name, most), lambda: _build_job_types(period, most))
 
 
-def _of(period: Period, most: int) -> JobTypes:
+def _build_job_types(period: Period, most: int) -> JobTypes:
     types = job_types_of(period)
     shown = [one for at, one in enumerate(types) if at < most or one.verdict.worse or one.name == OTHERS]
     now, before = ([(step, step.by_name()) for step in steps] for steps in (period.steps, period.before))
     lines = [Line(one, first_names(one.queues, _QUEUES_SHOWN), percent(one.share) if one.share else "",
                   figure(one.a_minute),
-                  quicker_than(one.runs), _failed(one.runs), _strip(one.name, now, before, period.scale.before))
+                  quicker_than(one.runs), _failed(one.runs), _usage_chart(one.name, now, before, period.scale.before))
              for one in shown]
     remarks = [*period.left_out, *(WHAT_OTHERS_ARE for one in shown if one.name == OTHERS)]
     if types and not period.total_before.minutes:
@@ -180,8 +180,8 @@ def _failed(runs: Runs) -> str:
     return percent(runs.failed_share) if runs.raised else ""
 
 
-def _strip(name: str, now: Sequence[tuple[Rollup, dict[str, Runs]]],
-           before: Sequence[tuple[Rollup, dict[str, Runs]]], word: str) -> Markup:
+def _usage_chart(name: str, now: Sequence[tuple[Rollup, dict[str, Runs]]],
+                 before: Sequence[tuple[Rollup, dict[str, Runs]]], word: str) -> Markup:
     """Chart a job type's slot usage. The ruler shows failure rates, as its value appears in the Failed column."""
     none = Runs()
     slots, usual = ([step.a_minute(named.get(name, none).took_s) / _MINUTE_S if step.minutes else None
@@ -230,7 +230,7 @@ def line_of(context: PageContext, view: KeyView, keys: Keys) -> KeyLine:
     start = own and key_commands.button(key_commands.START, "Start now", view.name, key_commands.stop_fields(own),
                                         "main")
     return KeyLine(
-        view, _about(view), view.stop and _stopper(context, view.name, view.stop, now_ms),
+        view, _describe_key(view), view.stop and _stopper(context, view.name, view.stop, now_ms),
         "" if view.since_ms is None else f"for {span(max(0, now_ms - view.since_ms))}",
         f"{view.running:,}" if most is None else f"{view.running:,} of {most:,}",
         charts.bars(began, [], f"{view.name}: {sum(began):,} jobs were admitted", before), *_next(context, view, keys),
@@ -242,7 +242,7 @@ def own_stop(name: str, keys: Keys) -> KeyStop | None:
     return keys.rows[name].stop if name in keys.rows else None
 
 
-def _about(view: KeyView) -> str:
+def _describe_key(view: KeyView) -> str:
     parts = [f"called by {some(view.callers, len(view.callers))}"] if view.callers else []
     if view.family:
         parts.append(f"{view.numbers} for each" + (f" of {view.keys:,} keys" if view.keys > 1 else " key"))
@@ -283,9 +283,9 @@ def _next(context: PageContext, view: KeyView, keys: Keys) -> tuple[str, str]:
 
 
 def _forecast(context: PageContext, view: KeyView, now_ms: int) -> tuple[str, str]:
-    fast = key_pace(view.name, period_of(context, HOUR).steps)
-    if (left := minutes_left(view.waiting, fast)) is not None:
+    rates = key_pace(view.name, period_of(context, HOUR).steps)
+    if (left := minutes_left(view.waiting, rates)) is not None:
         return f"empty at {context.times.day(now_ms + round(left * 60_000), now_ms)}", "same"
-    if more := growth(fast):
+    if more := growth(rates):
         return f"grows by {more:,} a minute", "worse"
-    return "too early to say when it is empty" if fast is None else "no end in sight", "same"
+    return "too early to say when it is empty" if rates is None else "no end in sight", "same"

@@ -37,7 +37,7 @@ NAMES_MAX: Final = 3
 TEXT_MAX: Final = 300
 _STATES: Final = {Stage.DONE: "completed", Stage.FAILED: "failed", Stage.OPEN: "running", Stage.BEGINS: "waits",
                   Stage.WAITS: "waits", Stage.BLOCKED: "never"}
-_TELLING: Final = (At.FAILED, At.NEVER, At.STOPS, At.AGAIN, At.OPEN, At.WAITS, At.DONE)
+_PRECEDENCE: Final = (At.FAILED, At.NEVER, At.STOPS, At.AGAIN, At.OPEN, At.WAITS, At.DONE)
 """Job states, starting with the most informative for a step."""
 _DESCRIBED_FIRST: Final = (Stage.FAILED, Stage.OPEN, Stage.BEGINS, Stage.BLOCKED, Stage.WAITS, Stage.DONE)
 
@@ -88,7 +88,7 @@ def page(context: PageContext) -> dict[str, Any]:
     drawn = _drawn(context, found)
     return {
         "title": name_of(context, found.root), "flow": flow_id, "step": "", "sentence": _sentence(context, found),
-        "under": _under(context, found), "actions": _actions(context, found), **_questions(context, found),
+        "under": _subheading(context, found), "actions": _actions(context, found), **_questions(context, found),
         "relatives": family.relatives(context, found.root),
         "rows": [_row(context, found, step) for step in found.shown], "more": len(found.plan.steps) - len(found.shown),
         "graph": graph.graph(drawn, context.times.at(context.now.now_ms)) if graph.fits(drawn) else "",
@@ -110,7 +110,7 @@ def _read(store: JobStore, flow_id: str) -> Details | None:
     first = {step.name
              for step in sorted(plan.steps, key=lambda step: _DESCRIBED_FIRST.index(found[step.name]))[:STEPS_MAX]}
     shown = [step for step in plan.steps if step.name in first]
-    ids = {step.name: step.job_id(flow_id, _telling(step)) for step in shown if step.jobs}
+    ids = {step.name: step.job_id(flow_id, _most_informative(step)) for step in shown if step.jobs}
     records = records_by_id(store, list(ids.values()))
     described = {name: records[job_id] for name, job_id in ids.items() if job_id in records}
     failed = [record.id for record in described.values() if record.state is JobState.FAILED]
@@ -128,13 +128,13 @@ def _held(plan: FlowPlan, found: Mapping[str, Stage]) -> dict[str, str]:
     return held
 
 
-def _asking(context: PageContext, found: Details) -> dict[str, Sleeper]:
+def _receivers(context: PageContext, found: Details) -> dict[str, Sleeper]:
     """Return the first job that waits for each event. All its waiters get the same answer."""
-    asking: dict[str, Sleeper] = {}
+    receivers: dict[str, Sleeper] = {}
     for one in found.asleep:
         for name in one.asks(context.now.now_ms):
-            asking.setdefault(name, one)
-    return asking
+            receivers.setdefault(name, one)
+    return receivers
 
 
 def _sleeper(context: PageContext, found: Details, step: StepPlan) -> Sleeper | None:
@@ -143,8 +143,8 @@ def _sleeper(context: PageContext, found: Details, step: StepPlan) -> Sleeper | 
                key=lambda one: not one.asks(context.now.now_ms), default=None)
 
 
-def _telling(step: StepPlan) -> int:
-    return next(position for at in _TELLING for position in step.positions(at))
+def _most_informative(step: StepPlan) -> int:
+    return next(position for at in _PRECEDENCE for position in step.positions(at))
 
 
 # Sentences
@@ -161,7 +161,7 @@ def _steps(names: Sequence[str]) -> str:
     return _listed([step_label(name) for name in names])
 
 
-def _in(found: Details, *which: Stage) -> list[str]:
+def _steps_in(found: Details, *which: Stage) -> list[str]:
     return [name for name, stage in found.stages.items() if stage in which]
 
 
@@ -169,21 +169,21 @@ def _sentence(context: PageContext, found: Details) -> str:
     name, state = name_of(context, found.root), found.root.state
     if state in {JobState.COMPLETED, JobState.CANCELLED}:
         return f"{name} {'is done' if state is JobState.COMPLETED else 'was cancelled'}."
-    failed, held, going = _in(found, Stage.FAILED), list(found.held), _in(found, Stage.OPEN)
+    failed, held, running = _steps_in(found, Stage.FAILED), list(found.held), _steps_in(found, Stage.OPEN)
     if failed:
         waits = f", and {_listed(held)} wait{'s' * (len(held) == 1)} for {'it' if len(failed) == 1 else 'them'}"
         return f"{name}: {_steps(failed)} failed{waits if held else ''}."
-    if events := list(_asking(context, found)):
+    if events := list(_receivers(context, found)):
         return f"{name} waits for the event{'s' * (len(events) != 1)} {_listed(events)}."
-    if going:
-        return f"{name}: {_steps(going)} {'is' if len(going) == 1 else 'are'} under way."
+    if running:
+        return f"{name}: {_steps(running)} {'is' if len(running) == 1 else 'are'} under way."
     return f"{name}: the next step begins within a second."
 
 
-def _under(context: PageContext, found: Details) -> str:
-    done, going, steps = len(_in(found, Stage.DONE)), len(_in(found, Stage.OPEN)), len(found.stages)
+def _subheading(context: PageContext, found: Details) -> str:
+    done, running, steps = len(_steps_in(found, Stage.DONE)), len(_steps_in(found, Stage.OPEN)), len(found.stages)
     end_ms = found.root.finished_ms or context.now.now_ms
-    under_way = f", {going:,} {'is' if going == 1 else 'are'} under way" if going else ""
+    under_way = f", {running:,} {'is' if running == 1 else 'are'} under way" if running else ""
     return (f"{done:,} of {count(steps, 'step')} {'is' if done == 1 else 'are'} done{under_way}; pushed "
             f"{context.when(found.root.pushed_ms)}, "
             f"{span(max(0, end_ms - found.root.pushed_ms))} {'in all' if found.root.finished_ms else 'ago'}.")
@@ -216,7 +216,7 @@ def _questions(context: PageContext, found: Details) -> dict[str, Any]:
     forms = approvals.forms_under(context, found.root.id, "workflow") if found.asleep else []
     return {"approvals": forms, "questions": [
         waits.question(context, one, name, f"Step {step_name_of(one.job.id)}", found.root.id)
-        for name, one in _asking(context, found).items() if all(form.event != name for form in forms)]}
+        for name, one in _receivers(context, found).items() if all(form.event != name for form in forms)]}
 
 
 def _row(context: PageContext, found: Details, step: StepPlan) -> StepListRow:
@@ -268,7 +268,7 @@ def _summary(context: PageContext, step: StepPlan, record: JobRecord) -> str:
 
 def _drawn(context: PageContext, found: Details) -> dict[str, graph.Step]:
     after = graph.direct({step.name: step.after for step in found.plan.steps})
-    return {step.name: graph.Step(after[step.name], _state(found, step), _words(context, found, step),
+    return {step.name: graph.Step(after[step.name], _state(found, step), _caption(context, found, step),
                                   _href(context, found, step), _fraction(found, step), _mark(context, found, step))
             for step in found.plan.steps}
 
@@ -278,7 +278,7 @@ def _mark(context: PageContext, found: Details, step: StepPlan) -> str:
     return "" if one is None else "asks" if one.asks(context.now.now_ms) else "asleep"
 
 
-def _words(context: PageContext, found: Details, step: StepPlan) -> str:
+def _caption(context: PageContext, found: Details, step: StepPlan) -> str:
     """Return the caption for a step's box."""
     stage = found.stages[step.name]
     if step.name in found.held:
@@ -321,7 +321,7 @@ def _step_page(context: PageContext, found: Details, name: str) -> dict[str, Any
     if not start.isascii() or not start.isdecimal() or len(start) > len(str(len(step.jobs))):
         raise InvalidArgument(f"no page of jobs begins at {start[:60]!r}")
     first = int(start)
-    positions = [position for at in _TELLING for position in step.positions(at)][first : first + JOBS_MAX]
+    positions = [position for at in _PRECEDENCE for position in step.positions(at)][first : first + JOBS_MAX]
     ids = [step.job_id(found.root.id, position) for position in positions]
     records = context.read(records_by_id, tuple(ids))
     left = len(step.jobs) - first - len(positions)

@@ -37,8 +37,8 @@ LIKELY: Final = 0.2
 """The weight from which a change is shown beside the anomaly."""
 _HALF_MS: Final = 15 * 60_000
 """The age at which a change's weight is halved."""
-_POINTS: Final = 3.0
-_POINTS_AWAY: Final = 0.2
+_BOOST: Final = 3.0
+_PENALTY: Final = 0.2
 _RUNS_MIN: Final = 20
 
 
@@ -109,12 +109,12 @@ def anomalies_in(period: Period) -> list[Anomaly]:
                      for first, last, size in _spans(len(names), begins))
 
     for name in sorted(period.total.by_name().keys() - {OTHERS}):
-        line = _JobLine([step.get(name, _NONE) for step in names], yesterday.get(name, _NONE))
+        line = _JobSeries([step.get(name, _NONE) for step in names], yesterday.get(name, _NONE))
         add(Sort.FAILS, name, period.total.queues_of(name), line.fails)
         add(Sort.SLOWS, name, period.total.queues_of(name), line.slows)
     for queue in sorted(period.total.waiting.keys() - {OTHERS}):
-        waits = _QueueLine([step.waiting.get(queue, _EMPTY) if step.led else None for step in period.steps],
-                           [step.get(queue, _NONE).ended for step in queues])
+        waits = _QueueSeries([step.waiting.get(queue, _EMPTY) if step.led else None for step in period.steps],
+                             [step.get(queue, _NONE).ended for step in queues])
         add(Sort.STANDS, "", [queue], waits.stands)
         add(Sort.PILES, "", [queue], waits.piles)
     return found
@@ -139,7 +139,7 @@ def _usual(at: int) -> slice:
     return slice(max(0, at - USUAL_STEPS), at)
 
 
-class _JobLine:
+class _JobSeries:
     """A job type's time series."""
 
     def __init__(self, steps: Sequence[Runs], yesterday: Runs) -> None:
@@ -150,21 +150,21 @@ class _JobLine:
         self._yesterday = yesterday
 
     def fails(self, at: int) -> tuple[Test, int] | None:
-        ended, raised, sure = self._ended, self._raised, slice(at, at + SURE_STEPS)
-        if not raised[at] or sum(raised[sure]) < FAILED_MIN:
+        ended, raised, window = self._ended, self._raised, slice(at, at + SURE_STEPS)
+        if not raised[at] or sum(raised[window]) < FAILED_MIN:
             return None
         usual = _usual(at) if any(ended[_usual(at)]) else slice(0, at)  # for a job that runs rarely
         was = sum(raised[usual]) / sum(ended[usual]) if any(ended[usual]) else self._yesterday.failed_share
         share = max(SHARE_MIN, min(TIMES * was, was + 0.5))
         # The failures may have begun only in the last seconds of the first step.
         if raised[at] < ended[at] * max(share / TIMES, 2 * was * (1 - was)) or (
-                sum(raised[sure]) < sum(ended[sure]) * share):
+                sum(raised[window]) < sum(ended[window]) * share):
             return None
-        return (lambda step: raised[step] >= ended[step] * share if ended[step] else None), sum(raised[sure])
+        return (lambda step: raised[step] >= ended[step] * share if ended[step] else None), sum(raised[window])
 
     def slows(self, at: int) -> tuple[Test, int] | None:
-        p95_s, sure = self._p95_s, slice(at, at + SURE_STEPS)
-        if (p95_s[at] or 0.0) < SLOWER_MIN_S or min(sum(self._timed[sure]), sum(self._timed[_usual(at)])) < TIMED_MIN:
+        p95_s, window = self._p95_s, slice(at, at + SURE_STEPS)
+        if (p95_s[at] or 0.0) < SLOWER_MIN_S or min(sum(self._timed[window]), sum(self._timed[_usual(at)])) < TIMED_MIN:
             return None
         was_s = median(one for one in p95_s[_usual(at)] if one is not None)
         slow_s = max(TIMES * was_s, was_s + SLOWER_MIN_S)
@@ -172,36 +172,36 @@ class _JobLine:
         def bad(step: int) -> bool | None:
             return None if (took_s := p95_s[step]) is None else took_s >= slow_s
 
-        verdicts = [bad(step) for step in range(len(p95_s))[sure]]
-        return (bad, sum(self._timed[sure])) if verdicts[0] and False not in verdicts else None
+        verdicts = [bad(step) for step in range(len(p95_s))[window]]
+        return (bad, sum(self._timed[window])) if verdicts[0] and False not in verdicts else None
 
 
-class _QueueLine:
+class _QueueSeries:
     """A queue's time series: the leader's samples (None without a leader), and the executions that ended."""
 
     def __init__(self, seen: Sequence[Waiting | None], ended: Sequence[int]) -> None:
         self._seen = seen
         self._ended = ended
 
-    def _still(self, step: int) -> bool | None:
+    def _is_stalled(self, step: int) -> bool | None:
         one = self._seen[step]
         return None if one is None else bool(one.ready) and not one.running and not self._ended[step]
 
     def stands(self, at: int) -> tuple[Test, int] | None:
-        sure = range(len(self._seen))[at:at + SURE_STEPS]
-        if len(sure) == 1 or self._still(at - 1) is not False or not all(map(self._still, sure)):
+        window = range(len(self._seen))[at:at + SURE_STEPS]
+        if len(window) == 1 or self._is_stalled(at - 1) is not False or not all(map(self._is_stalled, window)):
             return None
-        return self._still, max(one.ready for one in self._seen[at:at + SURE_STEPS] if one)
+        return self._is_stalled, max(one.ready for one in self._seen[at:at + SURE_STEPS] if one)
 
     def piles(self, at: int) -> tuple[Test, int] | None:
         usual = [one.ready for one in self._seen[_usual(at)] if one]
-        sure = [one.ready if one else 0 for one in self._seen[at:at + SURE_STEPS]]
-        if not usual or len(sure) == 1 or sure[0] <= 2 * max(usual):
+        window = [one.ready if one else 0 for one in self._seen[at:at + SURE_STEPS]]
+        if not usual or len(window) == 1 or window[0] <= 2 * max(usual):
             return None
         many = max(PILE_MIN, TIMES * max(usual))
-        if sure[-1] < max(many, sure[0]):  # a shrinking backlog is not an anomaly
+        if window[-1] < max(many, window[0]):  # a shrinking backlog is not an anomaly
             return None
-        return (lambda step: None if (one := self._seen[step]) is None else one.ready >= many), sure[-1]
+        return (lambda step: None if (one := self._seen[step]) is None else one.ready >= many), window[-1]
 
 
 # Ranking of recent changes by how likely each is to have caused an anomaly. It is a heuristic, not proof.
@@ -219,7 +219,7 @@ class RankedChange(NamedTuple):
     sign: str = ""
 
 
-def suspects(changes: Sequence[Changed], then_ms: int, until_ms: int, trouble: Anomaly | None,
+def suspects(changes: Sequence[Changed], then_ms: int, until_ms: int, anomaly: Anomaly | None,
              nodes: Mapping[str, NodeRuns]) -> list[RankedChange]:
     """Rank changes, most likely first or, without an anomaly, newest first.
 
@@ -227,32 +227,32 @@ def suspects(changes: Sequence[Changed], then_ms: int, until_ms: int, trouble: A
         changes: The changes, oldest first.
         then_ms: The start of the minute or step in question.
         until_ms: Its end. Changes within it count as earlier.
-        trouble: The anomaly that began then.
+        anomaly: The anomaly that began then.
         nodes: Each node's executions during the anomaly.
     """
     before = [one for one in changes if then_ms - BACK_MS <= one.at_ms < until_ms]
-    if trouble is None:
+    if anomaly is None:
         return [RankedChange(one) for one in reversed(before)]
     newest = {one.subject: one for one in before if one.at_ms < then_ms}
     found: list[RankedChange] = []
     for one in reversed(before):
-        factor, sign = _of_deploy(one, nodes) if one.what == DEPLOY and trouble.sort is Sort.FAILS else (
-            _of_order(one, trouble), "")
+        factor, sign = _deploy_factor(one, nodes) if one.what == DEPLOY and anomaly.sort is Sort.FAILS else (
+            _command_factor(one, anomaly), "")
         replaced = one.at_ms < then_ms and newest[one.subject] is not one
-        weight = change_spec(one.what).weights[trouble.sort] * factor * (_POINTS_AWAY if replaced else 1.0)
+        weight = change_spec(one.what).weights[anomaly.sort] * factor * (_PENALTY if replaced else 1.0)
         found.append(RankedChange(one, weight / (1 + max(0, then_ms - one.at_ms) / _HALF_MS), sign))
     return sorted(found, key=lambda one: -one.weight)
 
 
-def _of_order(one: Changed, trouble: Anomaly) -> float:
+def _command_factor(one: Changed, anomaly: Anomaly) -> float:
     """Return a command's weight factor, by whether it concerns the affected queue, and restricts or releases."""
     frees = one.fields.get(change_spec(one.what).switch) is False
     queue = one.fields.get("queue")
-    factor = 1.0 if queue is None else _POINTS if queue in trouble.queues else _POINTS_AWAY / 2
-    return factor * (_POINTS_AWAY if frees and trouble.sort in {Sort.STANDS, Sort.PILES} else 1.0)
+    factor = 1.0 if queue is None else _BOOST if queue in anomaly.queues else _PENALTY / 2
+    return factor * (_PENALTY if frees and anomaly.sort in {Sort.STANDS, Sort.PILES} else 1.0)
 
 
-def _of_deploy(one: Changed, nodes: Mapping[str, NodeRuns]) -> tuple[float, str]:
+def _deploy_factor(one: Changed, nodes: Mapping[str, NodeRuns]) -> tuple[float, str]:
     """Return a deploy's weight factor and evidence, by comparing failures on its nodes with those elsewhere.
 
     It is neutral unless all nodes are known by name.
@@ -264,8 +264,8 @@ def _of_deploy(one: Changed, nodes: Mapping[str, NodeRuns]) -> tuple[float, str]
         return 1.0, ""
     if raised >= FAILED_MIN and raised * others >= TIMES * others_raised * ended:
         if not others_raised:
-            return _POINTS, "Only jobs that ran there fail."
-        return _POINTS, f"Jobs fail there {raised * others / (others_raised * ended):,.0f} times as often as elsewhere."
+            return _BOOST, "Only jobs that ran there fail."
+        return _BOOST, f"Jobs fail there {raised * others / (others_raised * ended):,.0f} times as often as elsewhere."
     if raised * others <= others_raised * ended:
-        return _POINTS_AWAY, "Jobs fail on the other nodes no less."
+        return _PENALTY, "Jobs fail on the other nodes no less."
     return 1.0, ""

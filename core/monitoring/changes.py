@@ -50,7 +50,7 @@ _DROPS_MAX: Final = 100
 _JOBS: Final = "jobs"
 _API: Final = "api"
 _TOGETHER_MS: Final = {_JOBS: 60_000, _API: 3_600_000}
-"""By sort: the period in which one author's actions on single jobs become one change."""
+"""By category: the period in which one author's actions on single jobs become one change."""
 _SPECS: Final = {kind.__name__: spec for kind, spec in COMMAND_SPECS.items()} | {
     DEPLOY: CommandSpec(category="deploys", weights=(0.5, 1.0, 0.5, 1.0)),
     LEADER: CommandSpec(category="leaders", weights=(0.1, 0.05, 0.15, 0.05)),

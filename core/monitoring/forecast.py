@@ -14,9 +14,9 @@ if TYPE_CHECKING:
 
 RECENT_MINUTES: Final = 15
 """The window for medians. With means, one push of thousands of jobs would show the queue as losing for an hour."""
-_TURN_MINUTES: Final = 3
+_TREND_MINUTES: Final = 3
 """This many consecutive minutes against the medians count as a change of trend."""
-_FAR_MINUTES: Final = 14 * 1_440
+_HORIZON_MINUTES: Final = 14 * 1_440
 """The forecast horizon."""
 
 
@@ -42,7 +42,7 @@ def pace(ended: Sequence[int], waiting: Sequence[int | None]) -> Pace | None:
              if (before := waiting[at - 1]) is not None and (after := waiting[at]) is not None]
     if not known:
         return None
-    usual, late = _pace(known), known[-_TURN_MINUTES:]
+    usual, late = _pace(known), known[-_TREND_MINUTES:]
     rose, fell = all(after > before for _, before, after in late), all(after < before for _, before, after in late)
     turned = (rose and usual.came <= usual.ended) or (fell and usual.came >= usual.ended)
     return _pace(late) if turned else usual
@@ -53,18 +53,18 @@ def _pace(known: Sequence[tuple[int, int, int]]) -> Pace:
     return Pace(median(busy), max(0.0, median(done + after - before for done, before, after in known)))
 
 
-def minutes_left(waiting: int, fast: Pace | None, factor: float = 1.0) -> float | None:
+def minutes_left(waiting: int, rates: Pace | None, factor: float = 1.0) -> float | None:
     """Return the minutes until a backlog clears with `factor` times the slots, or None if never or unknown."""
-    if fast is None or not waiting:
+    if rates is None or not waiting:
         return None
-    gained = fast.ended * factor - fast.came
-    left = waiting / gained if gained > 0 else _FAR_MINUTES
-    return left if left < _FAR_MINUTES else None
+    gained = rates.ended * factor - rates.came
+    left = waiting / gained if gained > 0 else _HORIZON_MINUTES
+    return left if left < _HORIZON_MINUTES else None
 
 
-def growth(fast: Pace | None) -> int:
+def growth(rates: Pace | None) -> int:
     """Return a backlog's growth in jobs per minute, or 0 if it is not growing or unknown."""
-    return 0 if fast is None else max(0, round(fast.came - fast.ended))
+    return 0 if rates is None else max(0, round(rates.came - rates.ended))
 
 
 def ends_ms(started_ms: int, now_ms: int, fraction: float | None) -> int | None:
@@ -79,7 +79,7 @@ def key_pace(name: str, minutes: Sequence[Rollup]) -> Pace | None:
     if not any(name in one.keys for one in minutes):
         return None
     uses = [one.keys.get(name, KeyUse()) if one.keys else None for one in minutes]
-    still = [use is not None and use.waiting > 0 and not use.began for use in uses]
-    ended = [at for at in range(1, len(uses) - 1) if still[at - 1] and still[at] and not any(still[at + 1 :])]
+    stalled = [use is not None and use.waiting > 0 and not use.began for use in uses]
+    ended = [at for at in range(1, len(uses) - 1) if stalled[at - 1] and stalled[at] and not any(stalled[at + 1 :])]
     uses = uses[ended[0] :] if ended else uses
     return pace([use.began if use else 0 for use in uses], [None if use is None else use.waiting for use in uses])

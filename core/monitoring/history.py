@@ -78,11 +78,11 @@ class History(NamedTuple):
     error: CodecError | None = None
 
 
-def history_of(job: JobRecord, did: Sequence[StepRecord] | None, answers: Sequence[Answer]) -> History:
-    """Build the history of a job or workflow. `did` is None if its steps are unreadable."""
-    entries = [_entry(one) for one in did or ()]
-    awaited = {one.name for one in did or () if one.what == "event"}
-    other = "shared" if is_member(job.id) or job.name == FLOW_NAME else "came" if did is None else "unawaited"
+def history_of(job: JobRecord, recorded: Sequence[StepRecord] | None, answers: Sequence[Answer]) -> History:
+    """Build the history of a job or workflow. `recorded` is None if its steps are unreadable."""
+    entries = [_entry(one) for one in recorded or ()]
+    awaited = {one.name for one in recorded or () if one.what == "event"}
+    other = "shared" if is_member(job.id) or job.name == FLOW_NAME else "came" if recorded is None else "unawaited"
     left_out: list[str] = []
     for answer in answers:
         try:
@@ -100,15 +100,15 @@ def history_of(job: JobRecord, did: Sequence[StepRecord] | None, answers: Sequen
     return History(tuple(entry for _, entry in timed), tuple(left_out))
 
 
-def _entry(did: StepRecord) -> Entry:
-    if did.done:
-        state = "missed" if did.winner is None else "done"
-    elif did.is_unfinished:
+def _entry(step: StepRecord) -> Entry:
+    if step.done:
+        state = "missed" if step.winner is None else "done"
+    elif step.is_unfinished:
         state = "failed"
     else:
-        state = "caught" if did.error and not did.attempts else PRIMITIVES[did.what].open_state
-    return Entry(did.begun.since_ms or None, did.what, did.name, state, did.begun.until_ms, did.begun.child,
-                 attempts=did.attempts, error=did.error, winner=did.winner or "")
+        state = "caught" if step.error and not step.attempts else PRIMITIVES[step.what].open_state
+    return Entry(step.begun.since_ms or None, step.what, step.name, state, step.begun.until_ms, step.begun.child,
+                 attempts=step.attempts, error=step.error, winner=step.winner or "")
 
 
 def describe_entry(entry: Entry, job: JobRecord, until: str) -> str:
@@ -159,11 +159,11 @@ def timeline(job: JobRecord) -> tuple[Moment, ...]:
 def _moments(job: JobRecord) -> Iterator[Moment]:
     yield Moment(job.pushed_ms, "pushed")
     for run in job.history:
-        yield from _way(run.node, run.token, run.assigned_ms, run.taken_ms, run.started_ms)
+        yield from _stages(run.node, run.token, run.assigned_ms, run.taken_ms, run.started_ms)
         yield Moment(run.ended_ms, run.end, run.node, run.token, run.error)
     is_in_history = any(run.token == job.token for run in job.history)
     if not is_in_history:  # the current run, or the one that completed the job
-        yield from _way(job.node or "", job.token, job.assigned_ms, job.taken_ms, job.started_ms)
+        yield from _stages(job.node or "", job.token, job.assigned_ms, job.taken_ms, job.started_ms)
     if job.finished_ms is not None:
         error = None if is_in_history and job.error not in {EXPIRED, BEGUN_EXPIRED} else job.error
         yield Moment(job.finished_ms, job.state.name.lower(), job.node or "", job.token, error)
@@ -174,7 +174,7 @@ def _moments(job: JobRecord) -> Iterator[Moment]:
         yield Moment(job.due_ms, "due", text="to come, unless that instant has passed")
 
 
-def _way(
+def _stages(
     node: str, token: Token | None, assigned_ms: int | None, taken_ms: int | None, started_ms: int | None
 ) -> Iterator[Moment]:
     """Yield the stages that an execution reached. An operator's retry is stored as one that was never assigned."""

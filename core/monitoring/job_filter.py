@@ -33,7 +33,7 @@ _STRAY_SYNTAX: Final = re.compile(
     r"""^[=~(\[{]|[<>&|,;"`\u201c-\u201e]|\B['\u2018\u2019]|[\s!~]=|^!|(^|\s)(and|or|not|in|is|like)\s""",
     re.IGNORECASE)
 """Quotes, lists and operators of other query languages."""
-_ORDERS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+_OPERATORS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _MISSING: Final = object()
 Time = datetime | timedelta | float | str
 
@@ -153,7 +153,7 @@ def _predicate(condition: object) -> Callable[[Any], bool]:
         raise InvalidArgument(f"a condition on a result has at most {SEARCH_MAX} characters")
     path, sign, text = found.groups() if (found := _COMPARISON.fullmatch(condition)) else ("", "=", condition)
     expected = _operand(text.strip(), sign)
-    if sign in _ORDERS and _number(expected) is None:
+    if sign in _OPERATORS and _number(expected) is None:
         raise InvalidArgument(f"{sign} compares a result with a number, not with {text!r:.60}")
     return lambda result: (value := _field(result, path)) is not _MISSING and _compares(value, sign, expected)
 
@@ -185,8 +185,8 @@ def _number(value: object) -> float | None:
 
 def _compares(value: object, sign: str, expected: object) -> bool:
     number, bound = _number(value), _number(expected)
-    if sign in _ORDERS:
-        return number is not None and bound is not None and bool(_ORDERS[sign](number, bound))
+    if sign in _OPERATORS:
+        return number is not None and bound is not None and bool(_OPERATORS[sign](number, bound))
     if isinstance(expected, str):
         is_equal = not isinstance(value, dict | list) and fits(Term("result", expected.lower()), [str(value)])
     else:

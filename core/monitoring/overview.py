@@ -58,7 +58,7 @@ class Situation(NamedTuple):
 
 
 def summary(now: Situation) -> str:
-    """Return a sentence of the gravest facts. It is good news only if there are none."""
+    """Return a sentence of the most severe problems, or one that says there are none."""
     is_led, approvals = bool(now.nodes) and now.has_leader, now.approvals.number
     clauses = [text for applies, text in (
         (not is_led, "No node leads" if now.nodes else "No node runs"),

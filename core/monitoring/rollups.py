@@ -86,9 +86,9 @@ class Rollup:
         return number / self.minutes if self.minutes else 0.0
 
 
-def joined(stretches: Iterable[Rollup]) -> Rollup:
+def joined(rollups: Iterable[Rollup]) -> Rollup:
     """Merge consecutive rollups."""
-    many = list(stretches)
+    many = list(rollups)
     whole = Rollup(sum(one.minutes for one in many), sum(one.led for one in many),
                    grouped(row for one in many for row in one.jobs.items()))
     for one in many:
@@ -337,11 +337,11 @@ class Period:
         return joined(self.before)
 
 
-def in_steps(scale: Scale, last: int, stretches: Iterable[tuple[int, Rollup]]) -> tuple[Rollup, ...]:
+def in_steps(scale: Scale, last: int, rollups: Iterable[tuple[int, Rollup]]) -> tuple[Rollup, ...]:
     """Group (first minute, rollup) pairs into the steps of the period ending at `last`. None may exceed a step."""
     first = scale.first_of(last)
     parts: list[list[Rollup]] = [[] for _ in range(scale.steps)]
-    for minute, one in stretches:
+    for minute, one in rollups:
         if 0 <= (at := (minute - first) // scale.step_minutes) < scale.steps:
             parts[at].append(one)
     return tuple(some[0] if len(some) == 1 else joined(some) for some in parts)

@@ -98,14 +98,14 @@ def count_on(store: JobStore, known: Counted, failed: int, now_ms: int, gone: Co
         new = fewer([*new, slice_of(position_in_list(jobs[0]), [counts_of(jobs, now_ms)])])
         yield Counted((*new, *known.slices), known.unread)
     found = Counted(fewer([*new, *known.slices]), known.unread) if new else known
-    doubted = [at for at, one in enumerate(found.slices) if any(count.newest in gone for count in one.counts.values())]
-    if doubted or found.jobs + found.unread != failed:
-        yield from _count_again(store, found, (failed, _failed(store)), doubted, now_ms)
+    suspect = [at for at, one in enumerate(found.slices) if any(count.newest in gone for count in one.counts.values())]
+    if suspect or found.jobs + found.unread != failed:
+        yield from _count_again(store, found, (failed, _failed(store)), suspect, now_ms)
     else:
         yield found
 
 
-def _count_again(store: JobStore, found: Counted, failed: tuple[int, int], doubted: Sequence[int], now_ms: int,
+def _count_again(store: JobStore, found: Counted, failed: tuple[int, int], suspect: Sequence[int], now_ms: int,
                  ) -> Iterator[Counted]:
     """Recount slices, the most likely to have changed first, until the total agrees with the store.
 
@@ -113,11 +113,11 @@ def _count_again(store: JobStore, found: Counted, failed: tuple[int, int], doubt
     failures is accepted.
     """
     (least, most), slices, unread = sorted(failed), [*found.slices], found.unread
-    order = [*doubted, *range(len(slices))]  # if too few: a new failure may sort before a counted one
+    order = [*suspect, *range(len(slices))]  # if too few: a new failure may sort before a counted one
     if found.jobs + unread > most and slices:  # the oldest are pruned, the newest are retried
-        order = [*doubted, *_changed(store, slices), len(slices) - 1, 0, *reversed(range(len(slices)))]
+        order = [*suspect, *_changed(store, slices), len(slices) - 1, 0, *reversed(range(len(slices)))]
     for done, at in enumerate(dict.fromkeys(order)):
-        if done >= len(doubted) and least <= Counted(tuple(slices)).jobs + unread <= most:
+        if done >= len(suspect) and least <= Counted(tuple(slices)).jobs + unread <= most:
             break
         top, below = slices[at].top, slices[at + 1].top if at + 1 < len(slices) else None
         again = Slice(top, {})

@@ -179,9 +179,9 @@ class _WaitLists:
         self._keys: dict[str, Counter[str]] = {}
         for wait_list, head in seen.heads.items():
             if wait_list.startswith(FOR_ADMISSION):
-                self._meet(wait_list, head)
+                self._add_list(wait_list, head)
 
-    def _meet(self, wait_list: str, head: Sequence[Waiter]) -> None:
+    def _add_list(self, wait_list: str, head: Sequence[Waiter]) -> None:
         key = key_of_list(wait_list)
         for one in head:
             if wait_list == ADMIT_LATER and one.position > self._seen.now_ms:

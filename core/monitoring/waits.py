@@ -45,7 +45,7 @@ COUNT_STALE_MS: Final = 150_000
 """The age at which a count is taken to be a former leader's. A leader counts at least once a minute."""
 _ROWS: Final = 1_000
 """The number of jobs sampled from all lists together. Each list still gets a few."""
-_SOME: Final = 3
+_SAMPLE_MIN: Final = 3
 _FIRST: Final = 20
 _ALL_KEYS: Final = InList(LIMIT, limit=NAMED_MAX), InList(STOP, limit=STOPS_MAX)
 LISTS_MAX: Final = 100
@@ -96,24 +96,24 @@ def key_waits(store: JobStore, own: str = "") -> KeyWaits:
     many = total >= WAITING_MAX
     found = store.read_entries([*_ALL_KEYS, *([ASK_COUNTS] if many else [])])
     named = keys_in(found.entries[0], (), found.entries[1])
-    counts = [(entry.position, crowds) for entry in (found.entries[2] if many else ())
-              if found.now_ms - entry.position < COUNT_STALE_MS and (crowds := groups_in(entry)) is not None]
-    counted_ms, crowds = counts[0] if counts else (None, ())
+    counts = [(entry.position, groups) for entry in (found.entries[2] if many else ())
+              if found.now_ms - entry.position < COUNT_STALE_MS and (groups := groups_in(entry)) is not None]
+    counted_ms, groups = counts[0] if counts else (None, ())
     tenants = tenants_in(found.entries[2][0]) if counts else ()
     if total and not counts:
         lengths = _some_lengths(store, named) if many else store.read_wait_lists([], lengths_of=FOR_ADMISSION).lengths
         names = Names(named, own)
-        crowds, tenants = waiter_groups(lengths, names), tenants_of(lengths, names)
-    heads = _read_heads(store, crowds)
-    return KeyWaits(Keys(named, found.now_ms), crowds, heads, _since_ms(store, crowds, heads), own, counted_ms,
+        groups, tenants = waiter_groups(lengths, names), tenants_of(lengths, names)
+    heads = _read_heads(store, groups)
+    return KeyWaits(Keys(named, found.now_ms), groups, heads, _since_ms(store, groups, heads), own, counted_ms,
                     at_least=many and not counts, tenants=tenants)
 
 
 def read_keys(store: KvStore, keys: Iterable[str], named: Sequence[KeyRow] | None = None) -> Keys:
     """Read these keys with their usage, and all keys with limits or a stop, unless `named` already has those."""
     own = sorted(set(keys))
-    families = sorted({f"{key[:at + 1]}*" for key in own for at, letter in enumerate(key) if letter == ":"})
-    asks: list[Ask] = [ByIds(kind, [*own, *families][:PAGE_MAX]) for kind in (LIMIT, SPENT, STOP)]
+    prefixes = sorted({f"{key[:at + 1]}*" for key in own for at, letter in enumerate(key) if letter == ":"})
+    asks: list[Ask] = [ByIds(kind, [*own, *prefixes][:PAGE_MAX]) for kind in (LIMIT, SPENT, STOP)]
     found = store.read_entries([*asks, *(_ALL_KEYS if named is None else ())])
     named = keys_in(found.entries[3], (), found.entries[4]) if named is None else named
     return Keys((*named, *keys_in(*found.entries[:3])), found.now_ms)
@@ -130,24 +130,24 @@ def _some_lengths(store: JobStore, named: Sequence[KeyRow]) -> dict[str, int]:
     return {wait_list: len(head) for wait_list, head in zip(wait_lists, heads, strict=True) if head}
 
 
-def _read_heads(store: JobStore, crowds: Sequence[WaiterGroup]) -> dict[str, Sequence[Waiter]]:
+def _read_heads(store: JobStore, groups: Sequence[WaiterGroup]) -> dict[str, Sequence[Waiter]]:
     """Read the heads of the groups' lists. Short lists are read whole, and leave their share to the long ones."""
-    wait_lists = sorted((length, wait_list) for crowd in crowds for wait_list, length in crowd.wait_lists)
+    wait_lists = sorted((length, wait_list) for group in groups for wait_list, length in group.wait_lists)
     asks: list[ListHead] = []
     left = _ROWS
     for at, (length, wait_list) in enumerate(wait_lists):
-        asks.append(ListHead(wait_list, max(_SOME, min(length, left // (len(wait_lists) - at)))))
+        asks.append(ListHead(wait_list, max(_SAMPLE_MIN, min(length, left // (len(wait_lists) - at)))))
         left -= asks[-1].limit
     return {ask.list_name: head
             for ask, head in zip(asks, store.read_wait_lists(asks).heads, strict=True)} if asks else {}
 
 
-def _since_ms(store: JobStore, crowds: Sequence[WaiterGroup], heads: Mapping[str, Sequence[Waiter]]) -> dict[str, int]:
+def _since_ms(store: JobStore, groups: Sequence[WaiterGroup], heads: Mapping[str, Sequence[Waiter]]) -> dict[str, int]:
     """Return the start of each group's longest wait.
 
     The position of a job that was admitted and then put back holds no time, so each group's first such job is read.
     """
-    seen = {crowd.name: [one for wait_list, _ in crowd.wait_lists for one in heads[wait_list]] for crowd in crowds}
+    seen = {group.name: [one for wait_list, _ in group.wait_lists for one in heads[wait_list]] for group in groups}
     back = [job_id for some in seen.values()
             for job_id in [one.id for one in some if not asked_ms_of(one.position)][:1]]
     began_ms = {job.id: max(job.pushed_ms, job.assigned_ms or 0) for job in (store.records(back) if back else ())}
@@ -208,12 +208,12 @@ def without_sleepers(store: JobStore, counts: Iterable[QueueCounts], threshold: 
     """
     limit, (first, till), waiting = WAITING_MAX + threshold, span_of(FOR_ADMISSION), store.waiting()
     timed = count_timed(store, limit)
-    excused, awake = Counter({one.queue: one.others for one in waiting}), Counter[str]()
+    excluded, awake = Counter({one.queue: one.others for one in waiting}), Counter[str]()
     for queue, jobs, slept in (one for span in timed for one in span):
-        excused[queue] += slept
+        excluded[queue] += slept
         awake[queue] += jobs - slept
     if not is_cut(one.others for one in waiting) and all(sum(one.jobs for one in span) < limit for span in timed):
-        return [one._replace(delayed=max(0, one.delayed - excused[one.queue])) for one in counts]
+        return [one._replace(delayed=max(0, one.delayed - excluded[one.queue])) for one in counts]
     for span in (span_of(UNROUTABLE), (first, ADMIT_LATER), (f"{ADMIT_LATER} ", till)):
         awake.update({one.queue: one.jobs for one in store.count_span(*span, limit)})
     return [one._replace(delayed=min(one.delayed, awake[one.queue])) for one in counts]

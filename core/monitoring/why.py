@@ -95,19 +95,19 @@ class Reason(NamedTuple):
     sentence: str
 
 
-def why(job: JobRecord, around: WaitContext) -> Reason:
+def why(job: JobRecord, context: WaitContext) -> Reason:
     """Explain what a job is waiting for, or that it is not waiting."""
-    reason = _BY_STATE[job.state](job, around) if around.asleep is None else _asleep(around.asleep, around)
-    reason = _prefetched(job, around, reason)
-    besides = describe_steps_asleep(around.steps_asleep, around.now_ms, hints=around.hints)
-    if around.hints and around.parent and (around.remedy is None or around.remedy.retry.id != around.parent):
-        besides += f". Job {around.parent} started {'this workflow' if job.name == FLOW_NAME else 'it'}"
-    besides += "".join(f". Besides, {one}" for one in _outliers(job, around)[:_NAMES_MAX])
+    reason = _BY_STATE[job.state](job, context) if context.asleep is None else _asleep(context.asleep, context)
+    reason = _prefetched(job, context, reason)
+    besides = describe_steps_asleep(context.steps_asleep, context.now_ms, hints=context.hints)
+    if context.hints and context.parent and (context.remedy is None or context.remedy.retry.id != context.parent):
+        besides += f". Job {context.parent} started {'this workflow' if job.name == FLOW_NAME else 'it'}"
+    besides += "".join(f". Besides, {one}" for one in _outliers(job, context)[:_NAMES_MAX])
     reason = reason._replace(sentence=reason.sentence + besides)
-    closed = _outside_hours(job, around) if job.state in {JobState.WAITING, JobState.DELAYED, JobState.READY} else None
+    closed = _outside_hours(job, context) if job.state in {JobState.WAITING, JobState.DELAYED, JobState.READY} else None
     if closed is not None and reason.code != closed.code:
         reason = reason._replace(sentence=f"{reason.sentence}. Besides, {closed.sentence}")
-    stops = _cut_off(job) if job.state in LIVE else 0
+    stops = _interruptions(job) if job.state in LIVE else 0
     if stops < _STOPS:
         return reason
     text = (f"Stops of its nodes have cut it off {stops} times, and it restarted each time: give nodes a longer "
@@ -115,26 +115,26 @@ def why(job: JobRecord, around: WaitContext) -> Reason:
     return reason._replace(sentence=f"{reason.sentence}. {text}")
 
 
-def _outliers(job: JobRecord, around: WaitContext) -> list[Outlier]:
+def _outliers(job: JobRecord, context: WaitContext) -> list[Outlier]:
     """Return the outliers that a ready job is kept from, or on which a job has failed."""
-    pools = {(view.session, pool.report.name) for view in around.sessions for pool in view.pools
+    pools = {(view.session, pool.report.name) for view in context.sessions for pool in view.pools
              if job.queue in queues_of(pool)}
     has_failed = job.state in {JobState.DELAYED, JobState.FAILED} and job.error is not None
-    return [one for one in around.outliers if (one.session, one.pool) in pools
+    return [one for one in context.outliers if (one.session, one.pool) in pools
             and (job.state is JobState.READY or (has_failed and one.node == job.node))]
 
 
-def _prefetched(job: JobRecord, around: WaitContext, reason: Reason) -> Reason:
+def _prefetched(job: JobRecord, context: WaitContext, reason: Reason) -> Reason:
     """Name the key that a prefetched job waits for. A start takes precedence, as the handover is stored late."""
-    if not around.follows or job.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
+    if not context.follows or job.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
         return reason
-    text = f"was prefetched for key {around.follows}, and starts when a job that holds that key ends"
+    text = f"was prefetched for key {context.follows}, and starts when a job that holds that key ends"
     if reason.code == "taken":
         return reason._replace(sentence=f"it waits on node {job.node} for its key: it {text}, or has started just now")
     return reason if reason.code == "running" else reason._replace(sentence=f"{reason.sentence}. Besides, it {text}")
 
 
-def _cut_off(job: JobRecord) -> int:
+def _interruptions(job: JobRecord) -> int:
     """Count the retained executions that a shutdown interrupted since the job last slept or an operator retried it."""
     count = 0
     for run in job.history:
@@ -145,8 +145,8 @@ def _cut_off(job: JobRecord) -> int:
     return count
 
 
-def _ended(job: JobRecord, around: WaitContext) -> Reason:
-    when, remedy = _ago(job.finished_ms, around), around.remedy or Remedy(job)
+def _ended(job: JobRecord, context: WaitContext) -> Reason:
+    when, remedy = _ago(job.finished_ms, context), context.remedy or Remedy(job)
     has_advice = job.state is JobState.FAILED or remedy.compensated or remedy.successor
     advice = f"; {describe_remedy(job.id, remedy)}" if has_advice else ""
     text = {
@@ -156,23 +156,23 @@ def _ended(job: JobRecord, around: WaitContext) -> Reason:
     }
     how = text.get(job.state, "an operator purged or forgot it")
     start = "it waits for your decision: " if remedy.is_refused else "it does not wait: "
-    return Reason(job.state.name.lower(), f"{start}{how}{advice}" if around.hints else how)
+    return Reason(job.state.name.lower(), f"{start}{how}{advice}" if context.hints else how)
 
 
-def _delayed(job: JobRecord, around: WaitContext) -> Reason:
+def _delayed(job: JobRecord, context: WaitContext) -> Reason:
     if is_unroutable(job.list_name):
-        return _unroutable(job, around)
-    left_ms = job.due_ms - around.now_ms
+        return _unroutable(job, context)
+    left_ms = job.due_ms - context.now_ms
     if left_ms > 0:
         if job.history and job.history[-1].end == Event.SNOOZE.value:
             return Reason("snoozed", f"it snoozed, and runs again in {span(left_ms)}")
         if job.attempts:
             return Reason("retry", f"attempt {job.attempts} failed{_because(job)}; the next one is in {span(left_ms)}")
         return Reason("delayed", f"it was pushed {_how_delayed(job)}, and is due in {span(left_ms)}"
-                                 f"{_unless_full(job, around.counts)}")
+                                 f"{_unless_full(job, context.counts)}")
     if left_ms > -SOON_MS:
         return Reason("due", "it is due just now; the leader moves it to the ready ones within a second")
-    return _no_leader(job, around) or Reason(
+    return _no_leader(job, context) or Reason(
         "due", f"it has been due for {span(-left_ms)} and the leader has not moved it yet: many due jobs are before "
                "it, or the leader is stuck; see `callboard status`")
 
@@ -192,38 +192,38 @@ def _unless_full(job: JobRecord, counts: QueueCounts) -> str:
             "room")
 
 
-def _asleep(one: Sleeper, around: WaitContext) -> Reason:
-    reason = Reason(*describe_asleep(one, around.now_ms, hints=around.hints))
-    return (_no_leader(one.job, around) if one.answered or one.is_due(around.now_ms) else None) or reason
+def _asleep(one: Sleeper, context: WaitContext) -> Reason:
+    reason = Reason(*describe_asleep(one, context.now_ms, hints=context.hints))
+    return (_no_leader(one.job, context) if one.answered or one.is_due(context.now_ms) else None) or reason
 
 
-def _waiting(job: JobRecord, around: WaitContext) -> Reason:
+def _waiting(job: JobRecord, context: WaitContext) -> Reason:
     if is_unfinished_fork(job):
         return Reason("fork", "it is a fork whose steps are still being copied. If that was interrupted, repeat the "
                               "fork with this id, or the same `fork --all`; or cancel this job")
-    if around.waiting is not None and resting_queue(around.waiting.wait_list) is not None:
-        return _ready(job, around)  # only its queue blocks it
-    if around.waiting is None:
-        remedy, flow = around.remedy, flow_of(job.id)
+    if context.waiting is not None and resting_queue(context.waiting.wait_list) is not None:
+        return _ready(job, context)  # only its queue blocks it
+    if context.waiting is None:
+        remedy, flow = context.remedy, flow_of(job.id)
         beyond_flow = remedy is not None and (remedy.compensated or flow_of(remedy.retry.id) != flow)
-        advice = describe_remedy(flow, remedy, hints=around.hints) if remedy and beyond_flow else ""
-        text = describe_waiting(job.id, around.plan, advice, hints=around.hints)
+        advice = describe_remedy(flow, remedy, hints=context.hints) if remedy and beyond_flow else ""
+        text = describe_waiting(job.id, context.plan, advice, hints=context.hints)
     else:
-        text = describe_wait(around.waiting, around.now_ms, hints=around.hints)
-    return _no_leader(job, around) or Reason(*text)
+        text = describe_wait(context.waiting, context.now_ms, hints=context.hints)
+    return _no_leader(job, context) or Reason(*text)
 
 
-def _unroutable(job: JobRecord, around: WaitContext) -> Reason:
+def _unroutable(job: JobRecord, context: WaitContext) -> Reason:
     """Explain an unroutable job, which waits for a node that defines it."""
-    serving = [view for view in around.sessions if serves(view, job.queue)]
-    if not serving and (reason := _unserved(job, around)):
+    serving = [view for view in context.sessions if serves(view, job.queue)]
+    if not serving and (reason := _unserved(job, context)):
         return reason
     need = awaited(job)
     group = UnroutableGroup(job.queue, job.name, job.list_name, 1, need=need)
-    knowing = [view for view in serving if takes(around.unroutable, view.session, group)]
+    knowing = [view for view in serving if takes(context.unroutable, view.session, group)]
     if not knowing:
-        return _missing(job, missing(around.unroutable, serving, group), _nodes(serving), need)
-    if reason := _paused(job, around) or _outside_hours(job, around) or _no_leader(job, around):
+        return _missing(job, missing(context.unroutable, serving, group), _nodes(serving), need)
+    if reason := _paused(job, context) or _outside_hours(job, context) or _no_leader(job, context):
         return reason
     if all(view.draining for view in knowing):
         return Reason("draining", f"every node that knows job {job.name} is draining ({_nodes(knowing)})")
@@ -252,33 +252,33 @@ def _missing(job: JobRecord, what: Missing, serving: str, need: str) -> Reason:
                         "again until then")
 
 
-def _ready(job: JobRecord, around: WaitContext) -> Reason:
+def _ready(job: JobRecord, context: WaitContext) -> Reason:
     for check in (_paused, _outside_hours, _unserved, _no_leader, _closed):
-        reason = check(job, around)
+        reason = check(job, context)
         if reason is not None:
             return reason
-    held = {(SessionId(one.session), one.pool) for one in around.outliers}
-    nodes = _open_nodes(job, replace(around, sessions=without(Survey(around.sessions, {}), held).sessions))
-    return _isolated(job, nodes) if isolated(job.losses) else _crowded(job, around, nodes)
+    held = {(SessionId(one.session), one.pool) for one in context.outliers}
+    nodes = _open_nodes(job, replace(context, sessions=without(Survey(context.sessions, {}), held).sessions))
+    return _isolated(job, nodes) if isolated(job.losses) else _no_capacity(job, context, nodes)
 
 
-def _paused(job: JobRecord, around: WaitContext) -> Reason | None:
-    if not around.counts.paused:
+def _paused(job: JobRecord, context: WaitContext) -> Reason | None:
+    if not context.counts.paused:
         return None
-    hint = f"; `callboard resume {job.queue}` lets it go on" * around.hints
+    hint = f"; `callboard resume {job.queue}` lets it go on" * context.hints
     return Reason("paused", f"queue {job.queue} is paused{hint}")
 
 
-def _outside_hours(job: JobRecord, around: WaitContext) -> Reason | None:
-    if around.hours is None or not around.hours.closed:
+def _outside_hours(job: JobRecord, context: WaitContext) -> Reason | None:
+    if context.hours is None or not context.hours.closed:
         return None
-    return Reason("closed", f"queue {job.queue} is {around.hours.describe(job.queue)}")
+    return Reason("closed", f"queue {job.queue} is {context.hours.describe(job.queue)}")
 
 
-def _unserved(job: JobRecord, around: WaitContext) -> Reason | None:
-    if not around.sessions:
+def _unserved(job: JobRecord, context: WaitContext) -> Reason | None:
+    if not context.sessions:
         return Reason("no_node", "no node is running; start one: `callboard node --app ...`")
-    served = sorted({share.queue for view in around.sessions for pool in view.pools for share in pool.report.queues})
+    served = sorted({share.queue for view in context.sessions for pool in view.pools for share in pool.report.queues})
     if job.queue in served:
         return None
     return Reason("queue_not_served",
@@ -286,32 +286,32 @@ def _unserved(job: JobRecord, around: WaitContext) -> Reason | None:
                   f"one with `{queue_flag(job.queue)}`")
 
 
-def _no_leader(_job: JobRecord, around: WaitContext) -> Reason | None:
-    if not around.fence.epoch:
+def _no_leader(_job: JobRecord, context: WaitContext) -> Reason | None:
+    if not context.fence.epoch:
         return Reason("no_leader", "no node has led this store yet, and only a leader assigns; is a node running?")
-    if all(view.info.boot_id != around.fence.owner for view in around.sessions):
-        text = f": {around.stepped_down}" if around.stepped_down else (
+    if all(view.info.boot_id != context.fence.owner for view in context.sessions):
+        text = f": {context.stepped_down}" if context.stepped_down else (
             "; that takes a lease's time to live, if a node is running")
         return Reason("no_leader", f"the node that led last is gone, and no other one leads yet{text}")
     return None
 
 
-def _closed(job: JobRecord, around: WaitContext) -> Reason | None:
+def _closed(job: JobRecord, context: WaitContext) -> Reason | None:
     """Return a reason if no node that serves the queue accepts new jobs."""
     queue = job.queue
-    serving = [view for view in around.sessions if serves(view, queue)]
-    nodes = _open_nodes(job, around)
+    serving = [view for view in context.sessions if serves(view, queue)]
+    nodes = _open_nodes(job, context)
     if not nodes:
-        hint = f"; `callboard drain {serving[0].info.node} --off` gives it jobs again" * around.hints
+        hint = f"; `callboard drain {serving[0].info.node} --off` gives it jobs again" * context.hints
         return Reason("draining", f"every node that serves queue {queue} is draining ({_nodes(serving)}){hint}")
     if not any(_slots(view, queue) for view in nodes):
         return Reason("no_slots", f"queue {queue} has 0 slots on {_nodes(nodes)}, which stops, or was scaled to 0"
-                                  + f"; `callboard scale {queue} N` opens some" * around.hints)
+                                  + f"; `callboard scale {queue} N` opens some" * context.hints)
     return None
 
 
-def _open_nodes(job: JobRecord, around: WaitContext) -> list[SessionView]:
-    return [view for view in around.sessions if not view.draining and serves(view, job.queue)]
+def _open_nodes(job: JobRecord, context: WaitContext) -> list[SessionView]:
+    return [view for view in context.sessions if not view.draining and serves(view, job.queue)]
 
 
 def _isolated(job: JobRecord, nodes: list[SessionView]) -> Reason:
@@ -323,13 +323,13 @@ def _isolated(job: JobRecord, nodes: list[SessionView]) -> Reason:
                               "job of this kind runs there")
 
 
-def _crowded(job: JobRecord, around: WaitContext, nodes: list[SessionView]) -> Reason:
+def _no_capacity(job: JobRecord, context: WaitContext, nodes: list[SessionView]) -> Reason:
     """Explain a ready job that waits for capacity or is next."""
     queue = job.queue
     alone = [view for view in nodes if view.isolating and view.held == 1]
     room = [view for view in nodes if view not in alone and _free(view, queue) > 0]
     if room:
-        ahead = around.counts.ready - 1
+        ahead = context.counts.ready - 1
         if ahead > 0:
             return Reason("queued", f"it is one of {ahead + 1:,} ready jobs of queue {queue}, and nodes have room: "
                                     "they go by priority, then by age; jobs that have woken up lead their priority")
@@ -338,25 +338,25 @@ def _crowded(job: JobRecord, around: WaitContext, nodes: list[SessionView]) -> R
         return Reason("node_isolating", f"each node that serves queue {queue} runs a job that must run alone "
                                         f"({_nodes(alone)}), as two nodes died under that; others join it after "
                                         f"{ALONE_S:g} s at most")
-    spoiled = [view for view in nodes if view.held > _HELD_MAX]
-    if spoiled:
-        return Reason("spoiled_count", f"the store says that {_nodes(spoiled)} has {spoiled[0].held:,} jobs, which "
+    corrupt = [view for view in nodes if view.held > _HELD_MAX]
+    if corrupt:
+        return Reason("spoiled_count", f"the store says that {_nodes(corrupt)} has {corrupt[0].held:,} jobs, which "
                                        "can't be: another program changed its row; start that node again, and it "
                                        "counts again")
     if nodes and not any(pool.report.capacity for view in nodes for pool in view.pools if queue in queues_of(pool)):
         return Reason("no_process", f"no worker process that serves queue {queue} is ready ({_nodes(nodes)}): they are "
                                     "starting, or fail to; `callboard status` says which")
     slots = sum(_slots(view, queue) for view in nodes)
-    hint = f"; `callboard scale {queue} N` adds slots" * around.hints
+    hint = f"; `callboard scale {queue} N` adds slots" * context.hints
     return Reason("no_room", f"all {slots:,} slots that serve queue {queue} are taken ({_nodes(nodes)}), and "
-                             f"{around.counts.ready:,} jobs of it are ready, this one among them; they go by priority, "
-                             f"then by age. {_until(around)}{hint}")
+                             f"{context.counts.ready:,} jobs of it are ready, this one among them; they go by "
+                             f"priority, then by age. {_until(context)}{hint}")
 
 
-def _until(around: WaitContext) -> str:
-    if around.ends_ms is None:
+def _until(context: WaitContext) -> str:
+    if context.ends_ms is None:
         return "When it starts can't be told: too few jobs have ended lately, or more come than end"
-    return f"At this pace all of them have had their turn in {span(around.ends_ms)}"
+    return f"At this pace all of them have had their turn in {span(context.ends_ms)}"
 
 
 def _soon(job: JobRecord) -> Reason:
@@ -365,26 +365,26 @@ def _soon(job: JobRecord) -> Reason:
                           "at most), or the leader is in trouble: look at `callboard status` and `callboard events`")
 
 
-def _assigned(job: JobRecord, around: WaitContext) -> Reason:
-    since = _ago(job.assigned_ms, around)
-    if all(view.info.node != job.node for view in around.sessions):
+def _assigned(job: JobRecord, context: WaitContext) -> Reason:
+    since = _ago(job.assigned_ms, context)
+    if all(view.info.node != job.node for view in context.sessions):
         return Reason("node_gone", f"it was given to node {job.node}, which is gone: it goes back, uncharged, as soon "
                                    "as the leader ends that session")
     return Reason("assigned", f"it was given to node {job.node} {since}, which has not taken it yet")
 
 
-def _running(job: JobRecord, around: WaitContext) -> Reason:
-    if all(view.info.node != job.node for view in around.sessions):
+def _running(job: JobRecord, context: WaitContext) -> Reason:
+    if all(view.info.node != job.node for view in context.sessions):
         return Reason("node_gone", f"node {job.node} had it and is gone: it goes back as soon as the leader ends that "
                                    "session")
     if job.started_ms is None:
-        return Reason("taken", f"node {job.node} took it {_ago(job.taken_ms, around)}, and starts it when one of its "
+        return Reason("taken", f"node {job.node} took it {_ago(job.taken_ms, context)}, and starts it when one of its "
                                "worker processes is free, or has started it just now")
     text = f"; it says {job.progress.message or 'how far it is'}" if job.progress else ""
     if job.progress is not None and job.progress.fraction is not None:
         text += f" ({job.progress.fraction:.0%})"
-    return Reason("running", f"{'it does not wait: ' * around.hints}it has run on node {job.node} for "
-                             f"{span(around.now_ms - job.started_ms)} (attempt {job.attempts + 1}){text}")
+    return Reason("running", f"{'it does not wait: ' * context.hints}it has run on node {job.node} for "
+                             f"{span(context.now_ms - job.started_ms)} (attempt {job.attempts + 1}){text}")
 
 
 def _slots(view: SessionView, queue: str) -> int:
@@ -408,8 +408,8 @@ def _nodes(views: list[SessionView]) -> str:
     return first_names([view.info.node for view in views], _NAMES_MAX)
 
 
-def _ago(then_ms: int | None, around: WaitContext) -> str:
-    return "at an unknown time" if then_ms is None else f"{span(max(0, around.now_ms - then_ms))} ago"
+def _ago(then_ms: int | None, context: WaitContext) -> str:
+    return "at an unknown time" if then_ms is None else f"{span(max(0, context.now_ms - then_ms))} ago"
 
 
 _BY_STATE: Final = {

@@ -57,14 +57,14 @@ class Stopwatch:
             else:
                 jobs, seen = 1, [token] if token in began_s else []
             for one in seen:
-                self._over(job, one, 0.0, now_s)
+                self._count_run(job, one, 0.0, now_s)
             if jobs > len(seen) and job.step is Step.HANDLE:
                 self._tally.unseen(job.queue, job.name, jobs - len(seen))
         for other in others:
             if other.kind not in _NO_RUNS and (job := held.get(other.token)) is not None:
-                self._over(job, other.token, other.duration_s, now_s)
+                self._count_run(job, other.token, other.duration_s, now_s)
 
-    def _over(self, job: TakenJob, token: Token, measured_s: float, now_s: float) -> None:
+    def _count_run(self, job: TakenJob, token: Token, measured_s: float, now_s: float) -> None:
         """Count one execution's duration. `measured_s` is the reported duration, or 0 if there is none."""
         counted_s = 0.0
         if token in self._began_s:
