@@ -33,7 +33,7 @@ def joined(found: list[list[str]]) -> list[str]:
     return [job_id for page in found for job_id in page]
 
 
-def test_ready_jobs_come_as_they_are_given_away(rig: Rig):
+def test_ready_jobs_are_listed_in_assignment_order(rig: Rig):
     rig.push("a", "b", "c", "d", "e")
     rig.push("other", queue="x")
     rig.push("urgent", priority=5)

@@ -1,4 +1,4 @@
-"""What an autoscaler reads while no node runs: at least 1 when anything is due, and else 0."""
+"""The number that an autoscaler reads while no node runs: at least 1 when anything is due, and else 0."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The history of weeks, on each store: minutes are folded once, read in few notes, and removed when they are old."""
+"""The history of weeks, on each store: minutes are folded once, read in few entries, and removed when they are old."""
 
 import pasts
 from storekit import Rig

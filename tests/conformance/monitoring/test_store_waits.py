@@ -48,7 +48,7 @@ def test_each_kind_of_wait_has_its_number_and_its_age(rig: Rig):
     assert read(rig)["q"].failed_flow == "f"
 
 
-def test_the_age_is_that_of_who_was_passed_over(rig: Rig):
+def test_age_is_that_of_the_job_that_was_passed_over(rig: Rig):
     rig.push("humble", priority=-5)
     pushed_ms = rig.store.store_now_ms()
     for priority in (0, 7):
@@ -59,7 +59,7 @@ def test_the_age_is_that_of_who_was_passed_over(rig: Rig):
 
 @pytest.fixture
 def few(monkeypatch):
-    """Stores count ten, and fronts have five."""
+    """Stores count ten, and list heads have five."""
     for module in ("core.monitoring.waiting", "backends.store.sql.board", "backends.store.redis.reads"):
         monkeypatch.setattr(f"callboard.{module}.WAITING_MAX", 10)
     monkeypatch.setattr(waits, "_LIMITED_MAX", 5)

@@ -1,4 +1,4 @@
-"""Orders, deploys and leaders are kept on each store: with who and what was before, for a week, and only so many."""
+"""The audit log of commands, deploys and leaders on each store: authors, previous values and retention."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def give(rig: Rig, *commands, by: str = "ada") -> None:
         carry_out(rig.store, order, by=by)
 
 
-def test_an_order_is_kept_with_who_gave_it_and_what_was_before(rig: Rig):
+def test_command_is_recorded_with_its_author_and_previous_value(rig: Rig):
     rig.store.put_schedule(ScheduleRow("hourly", "0 * * * *", "UTC", "skip", 60.0, job("tick"), 0))
     give(rig, SetKeyLimit("stripe", None, 30, 10.0), SetPaused("q", paused=True), SetLimits("q", 1000),
          SetHours("q", "22-6", "europe/berlin"), Scale("q", 3), DrainNode("n1"), PauseSchedule("hourly"))
@@ -94,7 +94,7 @@ def test_changes_stay_for_a_week_and_many_of_one_sort_push_out_no_other(rig: Rig
     assert rig.store.read_entries([], lengths_of=CHANGE).lengths == {"limits": 1}
 
 
-def test_an_order_holds_though_it_can_not_be_kept(rig: Rig, monkeypatch, caplog):
+def test_command_applies_even_if_it_cannot_be_recorded(rig: Rig, monkeypatch, caplog):
     def away(*_):
         raise StoreUnavailable("gone just then")
 

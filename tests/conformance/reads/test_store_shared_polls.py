@@ -127,7 +127,7 @@ def test_a_cancelled_wait_leaves_another_for_its_job(program):
 
 
 @in_memory
-def test_a_lone_caller_never_waits_for_a_poll(rig):
+def test_single_caller_never_waits_for_a_poll(rig):
     program = Program(rig, None, "thread")
     program.run("a")
     program.end("a", result=encode_result(7))

@@ -90,7 +90,7 @@ def test_the_log_says_how_long_a_job_took(place):
 
 
 @pytest.mark.slow
-def test_an_order_to_scale_shows_and_can_be_lifted(place):
+def test_scale_override_is_shown_and_can_be_removed(place):
     with place.node("--node-id", "n1", "--queue", "emails:5") as node:
         assert not [event for event in node.events if event["event"] == "node.scaled"]
         place.ok("scale", "emails", "2")
@@ -348,7 +348,7 @@ def test_commands_without_a_node_are_stored_for_the_next_one(place):
 
 
 @pytest.mark.slow
-def test_a_node_that_stands_still_is_shown_as_such_and_holds_up_no_order(place, node):
+def test_stalled_node_is_shown_and_blocks_no_command(place, node):
     assert "does not answer" not in place.ok("status")
     place.stand_still(node)
     try:

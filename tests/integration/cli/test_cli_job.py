@@ -95,7 +95,7 @@ def test_an_unknown_id_is_one_line(place):
 
 
 @pytest.mark.slow
-def test_no_command_shows_what_steers_a_terminal_or_cuts_a_line(place):
+def test_no_command_prints_control_characters(place):
     """Whatever an app's errors and arguments hold: on a terminal it would be obeyed, in JSON some readers end lines."""
     message = "a \x1b[31m \x9b31m \x85 \u2028 \u202e \x7f"
     with place.node("--node-id", "n1", "--queue", "default:1"):

@@ -1,4 +1,4 @@
-"""`callboard history`: which job type eats the time."""
+"""`callboard history`: run time by job type."""
 
 from __future__ import annotations
 

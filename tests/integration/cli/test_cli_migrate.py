@@ -1,4 +1,4 @@
-"""`callboard migrate`: as an order, and as SQL for an administrator."""
+"""`callboard migrate`: as a command, and as SQL for an administrator."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_read_commands_create_no_tables(place):
 
 
 @pytest.mark.usefixtures("store")
-def test_a_drain_is_taken_back_where_there_was_never_a_node(place):
+def test_drain_off_succeeds_before_the_first_node(place):
     """As the init container of examples/deployment/kubernetes.yaml does before the first node."""
     done = place.run("drain", "n1", "--off")
     assert (done.code, done.out) == (0, "n1: gets jobs again\n")

@@ -290,7 +290,7 @@ def test_a_log_file_can_be_copied_and_truncated_while_the_node_writes(place):
     assert events[-1] == "node.stopped"
 
 
-def test_settings_of_a_file_hold_and_flags_are_stronger(place):
+def test_flags_override_the_settings_file(place):
     (place.folder / "callboard.toml").write_text(
         'app = "shop"\nstore = "sqlite:///from-file.db"\nqueues = ["emails:2", "default=2,low:6"]\nnode_id = "filed"\n'
         "lease_ttl = 1\nsession_ttl = 1\n")

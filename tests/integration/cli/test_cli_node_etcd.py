@@ -51,7 +51,7 @@ def test_the_leader_is_killed_and_the_other_takes_over(place, server):
             assert second.other == [], "grpc writes nothing to stderr"
 
 
-def test_an_address_of_etcd_is_no_store(place):
+def test_etcd_address_is_refused_as_a_store(place):
     done = place.run("status", "--store", "etcd://h")
     assert done.code == 2
     assert "etcd:// keeps no jobs" in done.err

@@ -57,7 +57,7 @@ def test_a_debugged_command_keeps_its_exit_code(place):
 
 
 @pytest.mark.parametrize("as_json", [(), ("--json",)])
-def test_an_unknown_id_keeps_no_other_from_its_turn(place, as_json):
+def test_unknown_id_does_not_stop_the_other_ids(place, as_json):
     fail_jobs(place, 2)
     ids = [place.push("boom", "--in", "3600") for _ in range(2)]
     for command, known, done in ((("cancel",), ids, "cancelled"), (("failed", "retry"), ["f0", "f1"], "ready")):

@@ -1,4 +1,4 @@
-"""Commands on a Redis that may lose jobs, as it does unless it is told otherwise."""
+"""Commands on a Redis that may lose jobs, as it does by default."""
 
 from __future__ import annotations
 

@@ -159,7 +159,7 @@ def test_under_a_debugger_it_stops_at_its_first_line(place, job, args, at, shown
         "the debugger was quit, which ended the job\n")
 
 
-def test_where_it_raised(place):
+def test_debugger_opens_at_the_exception(place):
     pushed = place.ok("push", "replayed_bill", "--arg-json", "order=1", "--app", "bills").strip()
     assert "'no order'" in place.run("replay", pushed, "--app", "bills", "--pdb", stdin="p 'no' + ' order'\nq\n").out
 
@@ -202,7 +202,7 @@ def test_the_steps_of_a_workflow_have_what_those_before_them_returned(each_store
     assert [job for job in state_of(place)[0] if job["id"] != alone] == before[0]
 
 
-def test_a_sealed_job_needs_its_key_and_a_job_without_a_seal_never_runs_beside_one(place):
+def test_encrypted_job_needs_its_key_and_a_plain_job_is_refused_with_one(place):
     plain = place.ok("push", "replayed_async", "--arg-json", "n=1", "--app", "bills").strip()
     place.env["CALLBOARD_PAYLOAD_KEY"] = KEY
     sealed = place.ok("push", "replayed_async", "--arg-json", "n=1", "--app", "bills").strip()

@@ -69,7 +69,7 @@ def save(url, states):
             [Change([Put(STATE, key, state.encode_state(key, one)) for key, one in states.items()])])
 
 
-def test_stream_joins_text_and_escapes_what_steers_a_terminal(stream, command):
+def test_stream_joins_text_and_escapes_control_characters(stream, command):
     stream.add("a", "Half", ROLLBACK, "One ", {"text": "two\x1b[2J"}, {"text": "x", "n": 1}, "end")
     stream.add(None, "next")
     out, err = command("stream", stream.id, "--no-follow")

@@ -186,7 +186,7 @@ def test_watch_shows_it_again_until_ctrl_c(place):
 
 
 @pytest.mark.slow
-def test_a_reader_that_goes_away_is_no_error(place):
+def test_closed_pipe_is_no_error(place):
     fail_jobs(place, 900)
     command = subprocess.Popen([sys.executable, "-m", "callboard", "failed", "list", "--limit", "900"],
                                cwd=place.folder, env=place.env, text=True, stdout=subprocess.PIPE,

@@ -29,7 +29,7 @@ def drawn(client, columns=80, rows=24, chosen="default", message=""):
 
 
 @pytest.mark.slow
-def test_the_screen_fits_the_terminal_and_says_what_is_and_what_comes(place):
+def test_screen_fits_the_terminal_and_shows_state_and_forecast(place):
     with place.node("--node-id", "n1") as node:
         node.wait_event("dispatcher.term_begun")
         client = place.client

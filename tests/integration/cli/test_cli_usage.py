@@ -1,4 +1,4 @@
-"""Whoever calls it wrongly gets one line that names the thing and the remedy, and exit code 2."""
+"""A usage error is one line that names the cause and the remedy, and exit code 2."""
 
 from __future__ import annotations
 

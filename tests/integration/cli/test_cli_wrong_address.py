@@ -62,7 +62,7 @@ def test_a_password_that_is_wrong(kind: str, tmp_path: Path):
 
 
 @pytest.mark.parametrize("kind", PASSWORDS)
-def test_a_host_that_nobody_knows(kind: str, tmp_path: Path):
+def test_unknown_host(kind: str, tmp_path: Path):
     url = changed(shared.url(kind), login=f"callboard:{SECRET}", host="nowhere.invalid")
     assert all("nowhere.invalid" in done.err and "not known" in done.err for done in refused(tmp_path, url))
 

@@ -35,7 +35,7 @@ def test_with_the_only_node_killed_no_command_counts_on_it(place):
 
 
 @pytest.mark.slow
-def test_events_come_without_those_of_nodes_that_stand_still_and_name_them(place, monkeypatch):
+def test_events_skip_and_name_stalled_nodes(place, monkeypatch):
     monkeypatch.setattr(event_stream, "ANSWER_S", 2.0)
     lasting = ("--session-ttl", "60")
     with place.node("--node-id", "n1", *lasting) as one, place.node("--node-id", "n2", *lasting) as two:
@@ -82,7 +82,7 @@ def kept(monkeypatch, *faults):
     return len(lines), missing
 
 
-def test_all_nodes_are_asked_at_once_and_have_one_time_to_answer(monkeypatch):
+def test_all_nodes_are_asked_at_once_with_one_deadline(monkeypatch):
     silent = "it did not answer within 0.5 s"
     assert kept(monkeypatch, "", "silent", "ended", "silent", "") == (
         2, [("n1", silent), ("n2", "gone"), ("n3", silent)])

@@ -228,7 +228,7 @@ def test_names_with_markup_stay_names(place):
         assert samples(port_of(node))["callboard_queue_paused", HOSTILE] == 1
 
 
-def test_only_reading_and_only_what_there_is(place):
+def test_only_reads_of_known_paths_are_served(place):
     with place.node("--monitor", "0") as node:
         port = port_of(node)
         assert ask(port, "/")[0] == 404
@@ -316,7 +316,7 @@ def test_a_node_that_cannot_load_its_model_holds_no_job_and_says_why(place):
 
 
 @pytest.mark.slow
-def test_a_node_that_loses_its_last_process_hands_its_jobs_back(place):
+def test_node_that_loses_its_last_process_releases_its_jobs(place):
     (place.folder / "models.py").write_text("import os, callboard, shop\n"
                                             "callboard.on_child_start(lambda: os.mkdir('once'))\n")
     with place.node("--queue", "default:1", "--log-level", "debug", app="models") as node:

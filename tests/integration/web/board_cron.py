@@ -7,4 +7,4 @@ import callboard
 
 @callboard.job(queue="reports", cron="*/20 * * * *")
 def sales_report() -> None:
-    """Comes with the clock."""
+    """Runs on a schedule."""

@@ -185,7 +185,7 @@ def runs_a_cron_entry(window, place):
 
 
 def test_an_operator_s_day(place, browser):
-    """Each page does what its buttons say, and the orders are in the events with the user's name."""
+    """Each page does what its buttons say, and the commands are in the events with the user's name."""
     window = browser()
     with board(place, "--role", "delete") as url:
         resumes_and_pauses(window, url)

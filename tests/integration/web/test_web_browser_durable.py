@@ -53,7 +53,7 @@ def document(mended):
 
 
 def keep(browser, name):
-    """For a person to look at."""
+    """Save a screenshot, if asked to."""
     if folder := os.environ.get("CALLBOARD_PICTURES"):
         browser.picture(Path(folder, f"{name}.png"))
 

@@ -1,4 +1,4 @@
-"""The page Changes on a store without nodes: what it says of a minute, and the ways back."""
+"""The page Changes on a store without nodes: its report on a minute, and its undo buttons."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_a_wrong_minute_is_refused(board, at, status):
 
 
 @pytest.mark.usefixtures("now")
-def test_a_limit_is_set_back_once_and_by_who_may(board, url):
+def test_limit_is_undone_once_and_only_with_the_role(board, url):
     sent = button(board.page("changes"), "Set it back to 30 in 10 s…")
     reader = Board(url, "read")
     assert "<button" not in reader.page("changes").partition("<main")[2]
@@ -110,12 +110,12 @@ def test_a_limit_is_set_back_once_and_by_who_may(board, url):
     json.dumps(["PurgeQueue", "q", {"queue": "q"}, {"queue": "q"}]),
     json.dumps(["SetPaused", "q", {"queue": "q", "paused": False}, {"queue": "other", "paused": True}])],
     ids=["deep", "no list", "no order", "wrong fields", "needs another role", "another queue"])
-def test_only_a_setting_is_set_back(board, change):
+def test_only_a_setting_can_be_undone(board, change):
     assert board.give("set-back", change=change, sure="yes").status_code in {400, 409}
     assert not read_changes(board.client.store).changes
 
 
-def test_a_pause_and_a_stop_are_taken_back_and_given_again(board):
+def test_pause_and_stop_are_undone_and_redone(board):
     client = board.client
     client.pause("exports")
     client.stop_key("stripe", until=600, reason="503")

@@ -20,7 +20,7 @@ def place(tmp_path):
 
 @pytest.fixture
 def users(place):
-    """A file with one who may look and one who may order."""
+    """A file with a reader and an operator."""
     file = place.folder / "users"
     lines = [place.run("web", "user", name, "--role", role, stdin=f"{name}'s password\n").out
              for name, role in (("ada", "operate"), ("eve", "read"))]
@@ -35,7 +35,7 @@ def sign_in(url, name, password):
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0:0", "[::]:0"])
-def test_elsewhere_than_here_it_wants_to_know_who_comes(place, address):
+def test_public_address_requires_authentication(place, address):
     done = place.run("web", "--address", address)
     assert done.code == 2
     assert "has no authentication" in done.err
@@ -96,7 +96,7 @@ def test_signing_in(place, users):
 
 
 @pytest.mark.slow
-def test_a_proxy_names_who_comes(place, users):
+def test_proxy_names_the_user(place, users):
     with board(place, "--user-header", "X-Forwarded-User", "--role", "operate") as url:
         assert ask(url)[0] == 403
         assert "grace <i>operator</i>" in ask(url, X_Forwarded_User="grace")[2]

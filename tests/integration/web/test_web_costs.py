@@ -125,7 +125,7 @@ def test_rate_counts_costs_and_why_says_when_the_next_fits():
     assert queue.results(ids, timeout=0) == [60, 60, 1]
 
 
-def test_cheap_job_is_told_of_another_tenants_costly_one_and_starts_after_its_cancel():
+def test_cheap_job_waits_for_another_tenants_costly_one_until_its_cancel():
     queue = testing.memory_queue(testing.FakeClock(), cron=False)
     store, ids = queue.store, []
     store.set_key("tokens:*", KeyLimit(None, 100, 60.0))

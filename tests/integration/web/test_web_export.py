@@ -42,7 +42,7 @@ def rows(board, kind, headers=None, **query):
 
 
 @pytest.mark.parametrize("kind", export.KINDS)
-def test_all_that_match_are_in_it(board, kind):
+def test_export_has_all_matches(board, kind):
     assert f"/jobs.{kind}?q=state%3Adelayed" in board.page("jobs", q="state:delayed")
     assert [row["id"] for row in rows(board, kind, q="state:delayed")] == [f"j{number:03}" for number in range(120)]
     assert [row["id"] for row in rows(board, kind, q="to:u11?@x state:delayed")] == []
@@ -66,7 +66,7 @@ def test_partly_scanned_page_does_not_shorten_the_export(board, monkeypatch):
 
 
 @pytest.mark.parametrize("kind", export.KINDS)
-def test_of_what_can_t_be_shown_it_says_why(board, kind):
+def test_export_explains_values_that_it_cannot_show(board, kind):
     deep = b"\x81\xa1a\x81\xa1x" + b"\x91" * 600 + b"\x00"
     board.client.store.push([NewJob("sealed", "j", "worn", SEALED + b"?"), NewJob("deep", "j", "worn", deep),
                              NewJob("broken", "j", "worn", b"?")])
@@ -97,7 +97,7 @@ def test_no_formula_begins_where_a_spreadsheet_parts_cells_at_semicolons(board):
 
 
 def test_a_spreadsheet_reads_a_person_s_file(board):
-    """Its letters, its times by his clock, and a row for each job."""
+    """Its encoding, times in the user's zone, and a row for each job."""
     board.client.store.push([NewJob("long", "Zoë", "wide", body(to="x" * 40_000))])
     assert board.http.get("/jobs.csv").content.startswith(b"\xef\xbb\xbf")
     (plain,) = rows(board, "csv", q="id:long")
@@ -108,7 +108,7 @@ def test_a_spreadsheet_reads_a_person_s_file(board):
     assert json.loads(plain["arguments"]) == {"to": "x" * 40_000}, "a program gets all"
 
 
-def test_nobody_gets_what_he_may_not_see(board):
+def test_export_omits_what_the_role_may_not_see(board):
     site = Board(board.client.url, "read", seeing=Role.OPERATE)
     for kind in export.KINDS:
         assert {row["arguments"] for row in rows(site, kind, q="state:delayed")} == {"hidden"}

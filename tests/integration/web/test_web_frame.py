@@ -106,7 +106,7 @@ def test_a_workflow_s_drawing_is_open_to_screen_readers():
     assert re.findall("<title>(.*?)</title>", drawn) == ["fetch: runs", "store: waits; after fetch"]
 
 
-def test_buttons_tell_what_they_are_about_and_a_reader_why_he_has_none(board, url):
+def test_buttons_name_their_subject_and_their_absence_is_explained(board, url):
     assert re.findall(r'<button[^>]*aria-label="([^"]*)"', board.page("schedule")) == [
         "Run now: books", "Pause: books", "Remove: books"]
     assert "admin commands need the role operate" in Board(url, "read").page("schedule")

@@ -158,6 +158,6 @@ def test_the_page_s_own_tests_pass(name, tmp_path):
     assert "1 passed" in run(tests, tmp_path)
 
 
-def test_a_node_imports_what_is_for_a_factory(tmp_path):
+def test_node_imports_the_module_for_an_app_factory(tmp_path):
     lay_out("flask", tmp_path)
     run([sys.executable, "-c", "import nodes"], tmp_path)

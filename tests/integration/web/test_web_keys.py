@@ -1,4 +1,4 @@
-"""Keys on the page Work: who waits for which, the orders, and the way back from each."""
+"""Keys on the page Work: their waiting jobs, their commands, and undoing each."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def press(board, page, label, **typed):
     return give(board, **hidden, **typed)
 
 
-def test_each_key_and_family_has_a_line(board):
+def test_each_key_and_prefix_has_a_row(board):
     now = board.client.store.store_now_ms() // 60_000
     write(board.client.store, [keys_minute(now - ago, {"stripe": KeyUse(30, 900 - 88 * ago),
                                                        "account:*": KeyUse(12, 16 + 4 * ago)}) for ago in range(1, 9)])
@@ -70,7 +70,7 @@ def test_each_key_and_family_has_a_line(board):
     assert "No job waits for nothing." in board.page("work", key="nothing")
 
 
-def test_a_stop_is_put_off_and_ended_and_each_can_be_taken_back(board):
+def test_extending_and_ending_a_stop_can_be_undone(board):
     def stop():
         return board.client.stopped_keys().get("stripe")
 
@@ -91,7 +91,7 @@ def test_a_stop_is_put_off_and_ended_and_each_can_be_taken_back(board):
     assert (stop(), board.client.store.key_limits()[0].limit) == (None, KeyLimit(3))
 
 
-def test_other_numbers_can_be_taken_back(board):
+def test_changed_limit_can_be_undone(board):
     for key, had in (("stripe", "3 at once"), ("account:*", "no limit of its own")):
         before = board.client.store.key_limits()
         page = press(board, board.page("work", key=key), "Set", running="1,000", rate="9", per_s="60")
@@ -100,7 +100,7 @@ def test_other_numbers_can_be_taken_back(board):
         assert board.client.store.key_limits() == before
 
 
-def test_a_time_of_day_is_the_next_one_on_his_clock(board):
+def test_time_of_day_is_the_next_one_in_the_users_zone(board):
     board.give("stop-key", {"sec-fetch-site": "same-origin", "cookie": "callboard_zone=Asia%2FTokyo"},
                key="account:*", minutes="15", at="9:30")
     stop = board.client.stopped_keys()["account:*"]
@@ -119,7 +119,7 @@ def test_invalid_input_is_refused_and_changes_nothing(board, order, fields):
     assert board.client.store.key_limits() == before
 
 
-def test_a_reader_gets_no_buttons_and_nobody_s_words_are_markup(board, url):
+def test_reader_gets_no_buttons_and_user_text_is_escaped(board, url):
     call(board, ODD, 1)
     give(Board(url), "stop-key", key=ODD, minutes="never", reason=EVIL)
     reader = Board(url, "read")

@@ -54,14 +54,14 @@ def pause(window):
 
 
 def keep(window, name):
-    """A picture, where somebody wants to look at it."""
+    """Save a screenshot, if asked to."""
     if os.environ.get("CALLBOARD_LOOK"):
         window.picture(Path(os.environ["CALLBOARD_LOOK"], f"{name}.png"))
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
-def test_below_a_path_without_a_word_from_the_proxy(browser, place, users, scheme):
-    """A link that was sent, signing in, an order, news, and signing out."""
+def test_works_below_a_path_without_forwarded_headers(browser, place, users, scheme):
+    """A link that was sent, signing in, a command, a refresh, and signing out."""
     more = "proxy_set_header Host $http_host;"
     with (board(place, "--users", users, "--host", HOST) as url,
           servers.nginx(BELOW.format(board=url, more=more)) as proxy):
@@ -88,7 +88,7 @@ def test_below_a_path_without_a_word_from_the_proxy(browser, place, users, schem
             assert window.complaints() == []
 
 
-def test_an_order_where_the_proxy_drops_the_port(browser, place):
+def test_command_behind_a_proxy_that_drops_the_port(browser, place):
     """The page names a remedy, and the remedy works."""
     asked = ("--role", "operate", "--host", HOST)
     with (board(place, *asked) as url,

@@ -78,7 +78,7 @@ def test_jobs_behind_a_limit_of_0_wait_for_a_person(board, node, capsys):
     assert leaders_minute(minute.data)["charges"].ready == 200, "and in the history"
 
 
-def test_a_stop_that_ends_by_itself_calls_nobody_and_is_no_keeping_up(board, node):
+def test_timed_stop_needs_no_operator_but_counts_as_behind(board, node):
     node.push("charges", 3, "stripe")
     order_stop(node.store, StopKey("stripe", until_ms=node.store.store_now_ms() + 600_000))
     page = board.page()
@@ -89,7 +89,7 @@ def test_a_stop_that_ends_by_itself_calls_nobody_and_is_no_keeping_up(board, nod
     assert "it is stopped until somebody starts it" in fresh(board)
 
 
-def test_steps_count_as_waiting_and_call_a_person_when_one_has_failed(board, node):
+def test_steps_count_as_waiting_and_need_attention_after_a_failure(board, node):
     node.store.push([NewJob("f", FLOW_NAME, "emails", pack_body([]), waits=True),
                      NewJob("f~b", "send", "emails", b"\x81\xa1a\x80", waits=True)])
     assert read(board.page(), "h1") == "All queues keep up."
@@ -190,7 +190,7 @@ def test_bulk_action_affects_no_more_jobs_than_the_button_showed(board, node, ty
     assert sum(one.failed for one in node.store.counts()) == 3
 
 
-def test_a_count_is_sealed_and_that_of_a_leader_without_the_key_is_not_believed(node):
+def test_count_is_encrypted_and_ignored_from_a_leader_without_the_key(node):
     keyed = sealed(node.store, PayloadKeys(["a payload key of 32 characters!!"], plain=True))
     plain, node.store = node.store, keyed
     node.fail("charges", 3, "TimeoutError")

@@ -1,4 +1,4 @@
-"""The board's pages on a store without a node: users' text stays text, and orders are given by who may."""
+"""The board's pages on a store without a node: users' text stays text, and commands need their role."""
 
 from __future__ import annotations
 
@@ -181,7 +181,7 @@ def test_commands_are_confirmed_executed_and_logged_with_the_user(board, caplog)
     assert not store.counts(["emails"])[0].paused
 
 
-def test_a_cron_entry_rests_until_somebody_resumes_it(board):
+def test_cron_entry_stays_paused_until_resumed(board):
     fill(board.client.store)
     assert "Every 5 minutes" in board.page("schedule")
     assert "Runs that fall due while it is paused are skipped." in board.give("pause-entry", entry=EVIL).text
@@ -207,7 +207,7 @@ def test_irreversible_command_needs_typed_confirmation(board):
 
 @pytest.mark.parametrize(("role", "may"), [("read", set()), ("operate", {"pause", "scale"}),
                                            ("delete", {"pause", "scale", "purge"})])
-def test_a_role_sees_no_button_and_gives_no_order_beyond_it(url, role, may):
+def test_role_limits_buttons_and_commands(url, role, may):
     board = Board(url, role)
     board.client.store.push([NewJob("j", "any", "emails", body(to="x"))])
     page = board.page("queue", name="emails")
@@ -219,7 +219,7 @@ def test_a_role_sees_no_button_and_gives_no_order_beyond_it(url, role, may):
     assert "form method" not in page or may
 
 
-def test_a_stranger_s_page_gives_no_order(board):
+def test_cross_origin_command_is_refused(board):
     store = board.client.store
     store.push([NewJob("j", "any", "emails", body(to="x"))])
     fields = {"queue": "emails", "sure": "yes"}
@@ -254,7 +254,7 @@ def test_malformed_commands_are_refused(board):
         assert "<h1>" in answer.text
 
 
-def test_every_answer_has_the_rules_for_browsers(url):
+def test_every_response_has_the_security_headers(url):
     http = Http(Site(callboard.Client(url), lambda _: ("ada", "read")).application(["board.example"]))
     for host, path, code in (("board.example", "/", 200), ("board.example:81", "/none", 404),
                              ("evil.example", "/", 421), ("board.example", "/static/board.js", 200)):
@@ -304,7 +304,7 @@ def test_ready_jobs_are_shown_queue_by_queue(board):
     assert board.http.get("/jobs", params={"q": "state:ready", "after": "x@a"}).status_code == 400
 
 
-def test_an_order_is_about_what_was_ticked_or_all_that_matched(board):
+def test_command_applies_to_the_selection_or_all_matches(board):
     store = board.client.store
     store.push([NewJob(f"j{number}", "any", "emails", body(to=f"u{number}"), delay_s=60.0) for number in range(6)])
     ticked = {"order": "cancel", "q": "state:delayed", "jobs": "6", "id": ["j1", "j2"]}

@@ -127,7 +127,7 @@ def faults_of_widths(window, name):
 
 
 @pytest.mark.parametrize("role", ["read", "delete"])
-def test_each_page_fits_and_names_its_controls_and_offers_a_reader_no_order(window, client, role):
+def test_each_page_fits_labels_its_controls_and_offers_readers_no_command(window, client, role):
     paths = [*(path for path, (title, *_) in PAGES.items() if title), *fill(client)]
     paths += [f"job?id={LONG}-0&edit=yes"] if role == "delete" else []
     faults, commands = [], 0
@@ -145,7 +145,7 @@ def test_each_page_fits_and_names_its_controls_and_offers_a_reader_no_order(wind
     assert role == "read" or commands > len(paths)
 
 
-def test_a_link_for_a_colleague_outlives_his_sign_in_and_has_his_times(window, client, tmp_path):
+def test_shared_link_survives_sign_in_and_uses_the_viewers_zone(window, client, tmp_path):
     fill(client)
     users = tmp_path / "users"
     users.write_text(line_of("grace", "read", "secret"))
@@ -176,7 +176,7 @@ def test_a_link_for_a_colleague_outlives_his_sign_in_and_has_his_times(window, c
     window.devtools("Emulation.setTimezoneOverride", timezoneId="")
 
 
-def test_a_page_whose_board_is_gone_says_since_when_it_is_old(window, client, monkeypatch):
+def test_page_shows_its_age_while_the_server_is_down(window, client, monkeypatch):
     def away(_):
         raise callboard.StoreUnavailable("the store is away")
 
@@ -210,7 +210,7 @@ def test_ruler_stays_at_the_pointer_during_a_refresh(window, client):
         assert window.all(".ruler")
 
 
-def test_the_keyboard_stays_with_its_button_when_lines_move(window, client):
+def test_focus_stays_on_its_button_when_rows_move(window, client):
     enter(client, "yearly", "0 3 29 2 *")
     with served(board_of(client, "operate")) as url:
         window.open(url)

@@ -84,7 +84,7 @@ def test_a_tag_is_found_at_once_behind_any_number_of_jobs(board):
     assert set(walk(board, "tag:customer:4711")[0]) == {wanted, "old"}, "what is in no index is found further on"
 
 
-def test_an_order_is_about_the_jobs_that_the_tag_found(board):
+def test_command_applies_to_the_jobs_found_by_tag(board):
     queue = board.client.queue
     queue.push_many(mail.bind(number) for number in range(300))
     ids = queue.push_many([mail.bind(1), mail.bind(2)], tags=["customer:1"])
@@ -104,7 +104,7 @@ def test_where_nothing_matches_wider_searches_are_offered(board):
 
 
 @pytest.mark.parametrize("after", ["*odd=", "*tag=9.0.0", "*tag=x", "*failed=", "x"])
-def test_a_way_on_that_is_none_is_refused(board, after):
+def test_invalid_cursor_is_refused(board, after):
     assert board.http.get("/jobs", params={"q": "state:ready a", "after": after}).status_code == 400
 
 
@@ -129,7 +129,7 @@ def test_the_search_box_finds_queues_and_keys(board):
     assert 'href="/work?key=account%3A%2A"' in board.page("jobs", q="account:7")
 
 
-def test_a_long_argument_stands_below_the_sentence(board):
+def test_long_argument_is_shown_below_the_headline(board):
     job_id = board.client.queue.push(charge.bind(1, note="Lorem ipsum " * 1_000))
     above, below = board.page("job", id=job_id).split("<h1>")
     assert above.count("Lorem") < 20
@@ -171,7 +171,7 @@ def test_a_job_is_edited_and_runs_as_a_new_one(board, caplog):
     assert queue.job(new_id).tags == ("by hand",)
 
 
-def test_an_edit_that_can_t_be_is_refused_and_not_offered(url, board):
+def test_impossible_edit_is_refused_and_not_offered(url, board):
     queue, old = board.client.queue, ended(board)
     for text, message in (("two", "must be JSON"), ('"two"', "customer")):
         answer = board.give("run-edited", job=old, drawn="1", **{"argument.customer": text})
@@ -187,7 +187,7 @@ def test_an_edit_that_can_t_be_is_refused_and_not_offered(url, board):
 
 
 @pytest.mark.slow
-def test_a_delayed_retry_is_retried_now_by_who_may(url, board):
+def test_operator_can_run_a_delayed_retry_now(url, board):
     store, job_id = board.client.store, board.client.queue.push(mail.bind(1))
     later = board.client.queue.push(mail.bind(2), delay=60)
     epoch, session = store.begin_term(claim()), node_of(store, "n1", queue="mail")

@@ -66,7 +66,7 @@ def links_of(page):
     ("::ffff:10.0.0.7", (PROXY,), 200), ("127.0.0.1", (), 200), ("::1", (), 200), ("127.0.0.2", (), 403),
     ("127.0.0.1", ("localhost",), 200), (STRANGER, ("localhost",), 403),
 ])
-def test_only_a_proxy_that_was_named_says_who_comes(serve, peer, proxies, status):
+def test_only_a_trusted_proxy_can_name_the_user(serve, peer, proxies, status):
     board = serve(peer, **{**NAMED, "web_proxies": proxies})
     for more in ({}, {"x-forwarded-for": PROXY}, {"x-forwarded-for": "127.0.0.1"}, {"forwarded": f"for={PROXY}"}):
         answer = board.get("/", headers={"x-forwarded-user": "grace", **more})
@@ -76,7 +76,7 @@ def test_only_a_proxy_that_was_named_says_who_comes(serve, peer, proxies, status
         assert "--proxy" in answer.text
 
 
-def test_a_server_s_own_setting_makes_no_proxy_of_a_stranger(tmp_path):
+def test_servers_own_setting_does_not_make_a_client_trusted(tmp_path):
     place = Place(tmp_path)
     place.push("send_email", "--arg", "to=a")
     place.env["FORWARDED_ALLOW_IPS"] = "*"
@@ -153,7 +153,7 @@ def test_a_hostile_path_is_in_no_link_and_no_cookie(serve, users, prefix):
         assert all(link.startswith("./") for link in links_of(board.get("/", headers=cookie_of(signed)).text))
 
 
-def test_a_stranger_moves_no_link(serve):
+def test_untrusted_client_cannot_change_links(serve):
     board = serve(STRANGER, {"x-forwarded-prefix": "/evil"}, web_proxies=(PROXY,))
     assert "evil" not in board.get("/").text
 
@@ -201,7 +201,7 @@ def test_sign_in_redirects_to_the_requested_link(serve, users, place):
 
 @pytest.mark.parametrize("to", ["//elsewhere.example", "https://elsewhere.example/", "/\\elsewhere.example",
                                 "javascript:x", "../admin", "order", "sign-out", "\r\nx: y", "", "?", "jobs.csv"])
-def test_nobody_is_led_elsewhere(serve, users, to):
+def test_sign_in_never_redirects_to_another_site(serve, users, to):
     board = serve(web_users=str(users), web_path="/board")
     assert sign_in(board, to=to).headers["location"] == "/board/"
 
@@ -211,7 +211,7 @@ def test_a_file_is_asked_for_again_on_its_page(serve, users):
     assert board.get("/jobs.csv", params={"q": "a"}).headers["location"] == "./sign-in?to=jobs%3Fq%3Da"
 
 
-def test_an_order_after_the_session_ran_out(serve, users):
+def test_command_after_the_session_expired(serve, users):
     board = serve(web_users=str(users))
     asked = board.post("/order", data=PAUSE, headers=OURS).headers["location"]
     page = board.get(urljoin("/order", asked)).text
@@ -290,7 +290,7 @@ def test_two_boards_of_one_host_keep_their_own_cookies(serve, users, tmp_path):
     (PROXY, {"x-forwarded-proto": "https"}, True), (STRANGER, {"x-forwarded-proto": "https"}, False),
     (PROXY, {}, False), (STRANGER, {"origin": "https://board"}, True), (PROXY, {"origin": "http://board"}, False),
 ])
-def test_a_cookie_for_tls_alone_where_somebody_came_by_it(serve, users, peer, headers, secure):
+def test_cookie_is_secure_after_a_sign_in_over_tls(serve, users, peer, headers, secure):
     board = serve(peer, headers, web_users=str(users), web_proxies=(PROXY,), web_path="/board")
     cookie = sign_in(board).headers["set-cookie"]
     assert ("Secure" in cookie) is secure

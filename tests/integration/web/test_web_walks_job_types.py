@@ -1,4 +1,4 @@
-"""Which job eats the time: found in a real browser, from the board's first page."""
+"""The costliest job type: found in a real browser, from the board's first page."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def keep(window, name, width):
     window.size(*WIDE)
 
 
-def test_one_click_says_which_job_eats_the_time(tmp_path):
+def test_one_click_shows_the_costliest_job_type(tmp_path):
     place = Place(tmp_path)
     place.push("boom")  # which makes the store
     with place.client as client:

@@ -32,7 +32,7 @@ def board(monkeypatch):
 
 
 class Node:
-    """Runs jobs as it is told, and leads."""
+    """A leader that runs jobs on demand."""
 
     def __init__(self, store):
         self.store = store
@@ -167,7 +167,7 @@ def test_each_job_leads_to_its_workflow(board, jobs):
         assert board.http.get("/workflow", params={"id": job_id}).status_code == 404
 
 
-def test_users_text_stays_text_and_hidden_what_is_to_be_hidden(board, jobs):
+def test_user_text_is_escaped_and_hidden_by_role(board, jobs):
     flow_id = board.client.queue.push(shop(jobs))
     Node(board.client.store).run(fails={"captions"}, returns=EVIL)
     page = board.page("workflow", id=flow_id)

@@ -40,11 +40,11 @@ def store():
     made.close()
 
 
-def test_a_backlog_ends_by_what_it_lost_a_minute(store):
+def test_forecast_uses_the_net_rate(store):
     assert backlogs_s(store, [counts(100)], NOW_MS) == {"emails": 300.0}
 
 
-def test_of_a_paused_or_an_unknown_queue_nobody_can_tell(store):
+def test_paused_or_unknown_queue_has_no_forecast(store):
     assert backlogs_s(store, [counts(100, paused=True)], NOW_MS) == {}
     assert backlogs_s(store, [counts(100)._replace(queue="other")], NOW_MS) == {}
     assert backlogs_s(store, [counts(0)], NOW_MS) == {}

@@ -56,7 +56,7 @@ def test_prefetched_job_is_shown_as_assigned():
     assert status.jobs.processing_jobs == 6
 
 
-def test_of_a_node_that_does_not_answer_all_may_run():
+def test_all_jobs_of_an_unresponsive_node_count_as_running():
     status = seen(ROWS, node_status("n1", "a"), running=(2, 2))
     assert numbers(status) == [(2, 1), (2, 1)]
     assert [(job.id, job.seconds) for job in status.running] == [("a", 1.0), ("d", None)]

@@ -1,4 +1,4 @@
-"""Which requests the board believes."""
+"""The dashboard's checks of hosts, origins and roles."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_commands_must_come_from_our_own_pages(headers, ours):
     assert is_ours(headers) is ours
 
 
-def test_a_role_may_what_those_before_it_may():
+def test_role_includes_the_lower_ones():
     assert Role.READ < Role.OPERATE < Role.DELETE
     assert role_of("operate") is Role.OPERATE
     with pytest.raises(UnknownOption, match="did you mean 'operate'"):

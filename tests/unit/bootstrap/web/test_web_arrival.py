@@ -1,4 +1,4 @@
-"""Which proxies are believed, and what they say of a request."""
+"""Trusted proxies and their forwarded headers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One read for all who look at the board, and none while nobody does."""
+"""The dashboard's read cache: one read for all viewers, and none without one."""
 
 from __future__ import annotations
 

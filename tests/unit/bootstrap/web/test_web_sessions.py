@@ -1,4 +1,4 @@
-"""The cookie of who signed in: read by every board with the same users, made by none but them."""
+"""Session cookies: every dashboard with the same users accepts them, and nobody else can forge them."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ def test_a_session_is_read_until_it_ends():
     key_of(ADA.name, "scrypt$another", "of the cluster"), key_of("eve", "scrypt$hash", "of the cluster"),
     key_of(ADA.name, "scrypt$hash", ""), b"",
 ])
-def test_another_password_user_or_cluster_makes_none(key):
+def test_session_is_invalid_for_another_password_user_or_cluster(key):
     assert opened(sealed(ADA, key), keys, 0.0) is None
 
 
-def test_a_changed_cookie_is_none():
+def test_tampered_cookie_is_invalid():
     cookie = sealed(ADA, KEY)
     name, until, mark, mac = cookie.split(".")
     for wrong in (f"{name}.9999.{mark}.{mac}", f"{b'eve'.hex()}.{until}.{mark}.{mac}", f"{name}.{until}.x.{mac}",

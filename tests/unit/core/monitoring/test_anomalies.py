@@ -38,7 +38,7 @@ def found(at, before=None):
     (lambda m: step(0, ready=3, running=0) if m >= 45 else step(), [(Sort.STANDS, 45, 59)]),
     (lambda m: step(ready=max(5, (m - 44) * 330)), [(Sort.PILES, 45, 59)]),
 ], ids=["fails", "in its last seconds", "beside a trickle", "all of them now", "twice", "slow", "stands", "piles"])
-def test_a_trouble_is_found_at_its_minute(at, expected):
+def test_anomaly_is_found_at_its_minute(at, expected):
     assert found(at) == expected
 
 
@@ -54,14 +54,14 @@ def test_normal_history_is_no_anomaly(at):
     assert found(at) == []
 
 
-def test_a_job_that_runs_seldom_is_held_against_yesterday():
+def test_rare_job_is_compared_with_yesterday():
     def at(minute):
         return step(0, 9) if minute == 30 else step(0)
 
     assert (found(at), found(at, step(0, 9))) == ([(Sort.FAILS, 30, 30)], [])
 
 
-def test_a_minute_has_the_gravest_that_goes_on_or_is_about_to_begin():
+def test_minute_gets_the_most_severe_ongoing_or_imminent_anomaly():
     period = hour(lambda m: step(0, 100) if 10 <= m < 20 else step(ready=max(0, (m - 44) * 330)))
     troubles = [anomaly_at(period, minute) for minute in (5, 7, 15, 25, 50, None)]
     assert [one and one.first for one in troubles] == [None, 10, 10, None, 45, 45]

@@ -1,4 +1,4 @@
-"""core/monitoring/attention.py: who is called, and who is not."""
+"""core/monitoring/attention.py: the problems that need an operator."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import pytest
 from callboard.core.monitoring.attention import Stuck, burst, stuck
 
 
-def test_a_paused_queue_calls_only_while_jobs_wait_in_it():
+def test_paused_queue_needs_attention_only_while_jobs_wait():
     assert stuck({"idle": 0}, {}, []) == []
     (one,) = stuck({"exports": 23}, {}, [])
     assert (one.what, one.text) == ("exports is paused", "23 jobs wait")
 
 
-def test_a_queue_calls_once_and_the_most_jobs_come_first():
+def test_queue_is_listed_once_and_the_largest_comes_first():
     unknown = Stuck("unknown_job", "search", 12, "reindex@2")
     found = stuck({"exports": 1}, {"exports": 1, "old": 40}, [unknown])
     assert [(one.kind, one.queue) for one in found] == [
@@ -29,5 +29,5 @@ def test_a_queue_calls_once_and_the_most_jobs_come_first():
     ([1] * 50 + [40] + [1] * 9, True),
     ([], False),
 ])
-def test_a_burst_calls_and_a_trickle_does_not(minutes, calls):
+def test_burst_needs_attention_and_a_trickle_does_not(minutes, calls):
     assert burst(minutes) is calls

@@ -26,7 +26,7 @@ def test_idle_minutes_do_not_estimate_a_queues_speed():
     assert fast.ended == 90
 
 
-def test_three_minutes_in_a_row_are_a_turn():
+def test_three_minutes_in_a_row_change_the_trend():
     rising = pace([80] * 16, [2_000 - 60 * minute for minute in range(13)] + [1_610, 1_940, 2_270])
     assert (growth(rising), minutes_left(2_270, rising)) == (330, None)
     falling = pace([80] * 16, [100 * minute for minute in range(13)] + [1_140, 1_080, 1_020])
@@ -47,5 +47,5 @@ def test_a_queue_that_gets_more_than_it_ends_has_no_end_unless_it_gets_slots():
 
 
 @pytest.mark.parametrize(("fraction", "ends"), [(0.25, 5_000), (1.0, 2_000), (None, None), (0.0, None), (1.5, None)])
-def test_a_job_that_says_how_far_it_is_ends_then(fraction, ends):
+def test_end_is_extrapolated_from_progress(fraction, ends):
     assert ends_ms(1_000, 2_000, fraction) == ends

@@ -1,4 +1,4 @@
-"""Health in a word, and the checker's alerts."""
+"""The health status, and the checker's alerts."""
 
 import pytest
 from hypothesis import given
@@ -25,7 +25,7 @@ def test_jobs_that_no_node_can_run_are_a_warning_at_least():
     assert judge(stats(1_001), stuck=True) == "critical"
 
 
-def test_a_backlog_does_not_change_the_word_but_brings_an_alert():
+def test_backlog_raises_an_alert_but_keeps_the_status():
     busy = stats(pending=1_001, processing=101)
     assert judge(busy) == "healthy"
     assert [(alert.kind, alert.count, alert.threshold) for alert in alerts(busy)] == [

@@ -1,4 +1,4 @@
-"""core/monitoring/history.py: a job's life, oldest first, nothing told twice."""
+"""core/monitoring/history.py: a job's timeline, oldest first, without duplicates."""
 
 from __future__ import annotations
 
