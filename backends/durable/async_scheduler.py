@@ -31,10 +31,11 @@ from callboard.backends.interpreter.async_tasks import (
     unwind,
 )
 from callboard.backends.interpreter.async_timeouts import Timeout, main_task, timeouts_of
+from callboard.backends.interpreter.frames import lies_in_task
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.durable.events import Awaited
 from callboard.core.durable.steps import WaitKind
-from callboard.core.errors import Asleep, StaleToken, StoreUnavailable
+from callboard.core.errors import Asleep, StaleToken, StoreUnavailable, in_words
 from callboard.core.execution.error_groups import causes_of, parts_of
 from callboard.core.kv.values import NUMBER_MAX
 
@@ -84,6 +85,7 @@ class Scheduler:
         self._timeouts = timeouts_of(state.context)
         self._names: dict[Task, str] = {}
         self._steps: dict[Task, StepCall] = {}
+        self._failed: list[Wait] = []  # those that have raised in a task other than the job's own
         self._cancelled_s: dict[StepCall, float] = {}
         self._turns: set[_Turn] = set()
         self._new: list[_Turn] = []
@@ -130,6 +132,8 @@ class Scheduler:
             raise
         finally:
             self._state.concurrent |= task is not self._main
+            if task is not self._main and wait.has_failed:
+                self._failed.append(wait)
             del self._names[task]
             self._steps.pop(task, None)
             self._notify()
@@ -216,12 +220,26 @@ class Scheduler:
         if self._children is not None:
             await self._children.write_results()
         if children := [turn.wait for turn in self._turns if turn.wait.primitive == "run" and not turn.is_over]:
-            await self._state.with_retries_async(self._history.read)
-            self._state.load()
-            await self._state.with_retries_async(partial(self._waits.prepare, children))
-            for child in children:
-                if child.error is not None and not self._history.pushed.has(child.name):
+            await self._push_remaining(children)
+
+    async def _push_remaining(self, children: Sequence[Wait]) -> None:
+        """Push the children that nothing awaits any more. Raise if one fails, unless the job has handled that case."""
+        # `gather` raises only its first error, so the job can't catch the others.
+        is_handled = any(self._is_unpushed(wait) and wait.call.error is not None
+                         and not lies_in_task(wait.call.error, wait.call.task) for wait in self._failed)
+        await self._state.with_retries_async(self._history.read)
+        self._state.load()
+        await self._state.with_retries_async(partial(self._waits.prepare, children))
+        for child in children:
+            if child.error is not None and self._is_unpushed(child):
+                if not is_handled:
                     raise child.error
+                self._state.add_warning("push_dropped", child.name, (
+                    f"the child {child.name!r} was not pushed, and the job has seen only another child's error: "
+                    f"{in_words(child.error)}; to get each error, use gather(..., return_exceptions=True)"))
+
+    def _is_unpushed(self, wait: Wait) -> bool:
+        return wait.primitive == "run" and not self._history.pushed.has(wait.name)
 
     async def close(self, *, finish_steps: bool) -> None:
         """End the run's part in this loop, at once or after the steps that the job has called."""

@@ -69,7 +69,8 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
     "stream_reordered": Rule(
         refuses="[emits](streams.md#retries-and-rollbacks) other values in a replay, before a finished step's pieces"),
     "push_dropped": Rule(
-        refuses="pushes [under an id or unique key that it holds itself](unique.md#a-job-that-pushes-its-successor)"),
+        refuses="pushes [under an id or unique key that it holds itself](unique.md#a-job-that-pushes-its-successor)",
+        warns="the job returned after it caught one failed push of concurrent children, and another one has failed"),
     "step_skipped": Rule(
         warns="a stop, or a cancel during a sleep or backoff, has skipped a step in `except` or `finally`"),
     "left_running": Rule(warns="a stop [leaves a task or program running](retries.md#programs-after-a-timeout)"),

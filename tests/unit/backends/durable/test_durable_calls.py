@@ -233,6 +233,42 @@ def test_tasks_left_at_the_return_push_their_children_and_report_their_steps(lab
     assert (lab.start(sign_up), lab.did, warnings_of(lab)) == (["completed"], ["mail"], [("step_abandoned", "audit")])
 
 
+def refused_push(name):
+    return current_job().arun(name, as_job(lambda: None).bind(), priority="high")
+
+
+@pytest.mark.parametrize("slots", [1, 2])
+def test_a_job_that_catches_one_failed_push_of_a_gather_is_warned_of_the_other(lab, slots):
+    async def gathers():
+        async def push(name):
+            async with semaphore:
+                await refused_push(name)
+
+        semaphore = asyncio.Semaphore(slots)
+        with pytest.raises(callboard.InvalidArgument):
+            await asyncio.gather(push("a"), push("b"))
+
+    assert (lab.start(gathers, max_attempts=1, strict=True), warnings_of(lab)) == (
+        ["completed"], [("push_dropped", "b")])
+
+
+@pytest.mark.parametrize("first", ["caught", "unseen"])
+def test_a_failed_push_that_nothing_awaits_fails_the_job(lab, first):
+    tasks = []
+
+    async def forgets():
+        if first == "caught":
+            with pytest.raises(callboard.InvalidArgument):
+                await refused_push("a")
+        else:
+            tasks.append(asyncio.create_task(refused_push("a")))
+            await asyncio.wait(tasks)
+        tasks.append(asyncio.create_task(refused_push("b")))
+        await asyncio.sleep(0)
+
+    assert lab.start(forgets, max_attempts=1) == ["failed"]
+
+
 def test_push_hooks_see_the_context_of_the_calling_task(lab, monkeypatch):
     customer, child = ContextVar("customer", default=""), as_job(lambda name: name)
 
