@@ -23,6 +23,7 @@ from callboard.backends.interpreter.async_tasks import (
     Task,
     is_settled,
     job_tasks,
+    mute_error,
     mute_shield,
     reach,
     settle,
@@ -572,6 +573,9 @@ class Scheduler:
         self._unwound = [task for task in reach(roots, self._names).tasks if task in own]
         for timeout in self._named_timeouts():
             timeout.handle.cancel()
+        if self._state.sleeping is not None:
+            for wait in self._failed:  # the replay raises these errors again
+                mute_error(wait.call.task)
         unwind(self._unwound, error)
 
     async def _store_deadlines(self) -> list[Awaited]:

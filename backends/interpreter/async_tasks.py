@@ -234,9 +234,9 @@ def unwind(tasks: Iterable[Task], error: Callable[[], BaseException]) -> None:
     Where asyncio allows it they get `error`, so that no `except CancelledError` mistakes a sleep for a cancel.
     """
     for task in tasks:
-        for future in (task, *_awaited_by(task, Reach())):  # else asyncio logs that nobody has seen the error
-            future.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
         waiter: Any = getattr(task, "_fut_waiter", None)
+        for future in (task, *_awaited_by(task, Reach()), *(_parts(waiter) or ())):
+            mute_error(future)
         places = [function_of(frame) for frame in _frames(task)[:1]]
         takes_error = hasattr(waiter, "_children") or places in (
             [("asyncio.tasks", "_wait")], [("asyncio.tasks", "wait_for")])
@@ -244,6 +244,11 @@ def unwind(tasks: Iterable[Task], error: Callable[[], BaseException]) -> None:
             waiter.set_exception(error())
         else:
             task.cancel()
+
+
+def mute_error(future: asyncio.Future[Any]) -> None:
+    """Keep asyncio from logging that nobody has retrieved the error with which a future ends."""
+    future.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
 
 
 def mute_shield(task: Task) -> None:

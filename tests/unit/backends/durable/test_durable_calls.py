@@ -269,6 +269,26 @@ def test_a_failed_push_that_nothing_awaits_fails_the_job(lab, first):
     assert lab.start(forgets, max_attempts=1) == ["failed"]
 
 
+@pytest.mark.parametrize("how", ["gathered child", "gathered coroutine", "awaited later"])
+def test_a_sleep_leaves_asyncio_no_error_to_log(lab, how):
+    child, tasks = as_job(lambda: 1 / 0, max_attempts=1), []
+
+    async def fails():
+        raise ValueError
+
+    async def sleeps():
+        task = asyncio.create_task(fails() if how == "gathered coroutine" else current_job().arun("a", child.bind()))
+        tasks.append(task)
+        if how == "awaited later":
+            await current_job().asleep("first", 60)
+        await asyncio.gather(task, current_job().asleep("nap", 60), return_exceptions=True)
+
+    lab.start(sleeps)
+    lab.finish()
+    assert len(tasks) > 1
+    assert not any(task._log_traceback for task in tasks)  # asyncio would log it when the task is collected
+
+
 def test_push_hooks_see_the_context_of_the_calling_task(lab, monkeypatch):
     customer, child = ContextVar("customer", default=""), as_job(lambda name: name)
 
