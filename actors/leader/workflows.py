@@ -167,11 +167,11 @@ def _advance_flows(store: JobStore, writer: RoundWriter, limit: int, found: Flow
 
 
 def _keeping_results(store: JobStore, found: FlowChanges, moves: Sequence[FlowMove]) -> Sequence[FlowMove]:
-    """Keep the plan and the results of a pruned child for as long as its parent may come back for them."""
+    """Keep the plan and the results of a pruned child for as long as its parent, or a fork of it, may need them."""
     links = parents_of(store, [move.flow for move in moves if move.plan is None])
     states = states_of(store, [link.parent for link in links.values()])
     plans = {row.flow: row.plan for row in found.flows if row.flow in links and plan_of(row).root is Root.DONE
-             and states.get(links[row.flow].parent) in {*LIVE, JobState.FAILED}}
+             and states.get(links[row.flow].parent) in {*LIVE, JobState.FAILED, JobState.CANCELLED}}
     return [move._replace(plan=plans[move.flow], check_s=CHECK_ENDED_S) if move.flow in plans else move
             for move in moves]
 

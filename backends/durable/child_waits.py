@@ -31,10 +31,10 @@ from callboard.core.execution.run_entries import put_saga
 from callboard.core.kv.values import Move, Put
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import JobState
-from callboard.core.workflows.plan import At, Root
+from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
 from callboard.core.workflows.rerun import fit_for_rerun, mark_cancelled
-from callboard.core.workflows.workflow_results import early_results
+from callboard.core.workflows.workflow_results import early_results, kept_plan
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -184,9 +184,8 @@ class Child(Checkpoint):
         del seen.ended[child]
 
     def _state_when_gone(self) -> JobState:
-        """Return how a child without a record has ended. A completed one's plan is kept for its parent."""
-        row = store_of_jobs().flow(self.begun.child)
-        return JobState.COMPLETED if row is not None and plan_of(row).root is Root.DONE else JobState.CANCELLED
+        """Return how a child without a record has ended."""
+        return JobState.CANCELLED if kept_plan(store_of_jobs(), self.begun.child) is None else JobState.COMPLETED
 
     def _has_only_cancelled_jobs(self) -> bool:
         """Return True if none of a failed child's jobs has completed or can be retried."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from callboard.backends.durable.step_values import decode_untyped
-from callboard.core.durable.gathers import GATHERED_MIN
+from callboard.core.durable.gathered_results import missing_results
 from callboard.core.durable.history import History
 from callboard.core.durable.history_format import is_result
 from callboard.core.durable.steps import pack_steps, step_name
@@ -19,7 +19,7 @@ from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.reads.results import returned_by
-from callboard.reads.workflows import flow_result, steps_of
+from callboard.reads.workflows import steps_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -67,22 +67,11 @@ class StepResult:
             put = Put(STEP, watched_id(job_id), pack_steps({}, ""), job_id)
             self._is_watched = store.apply_changes([Change([put], owner=job_id)]).done[0]
         entries = load_history(store, job_id)
+        if self.name not in entries:
+            entries |= missing_results(store, record, entries, self.name).get(self.name, {})
         if self.name in entries:
             self.value = stored_result(store, entries, self.name)
-        elif record.state in LIVE and self._read_child(History(entries)):
-            return [self.name]
         return [name for name in entries if is_result(name)]
-
-    def _read_child(self, history: History) -> bool:
-        """Read the result of a gathered child that has completed while its parent sleeps on."""
-        if (begun := history.waits("run").get(self.name)) is None or history.awaited.get() < GATHERED_MIN:
-            return False
-        if any(self.name.startswith(f"{race}/") for race in history.waits("first").names()):
-            return False
-        if (child := self._store.job(begun.child)) is None or child.state is not JobState.COMPLETED:
-            return False
-        self.value = child_result(flow_result(self._store, child, bytes))
-        return True
 
 
 def stored_result(store: JobStore, entries: Mapping[str, bytes], name: str) -> Any:

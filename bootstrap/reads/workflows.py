@@ -8,12 +8,11 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.core.durable.step_views import StepView as StepView  # noqa: PLC0414 - its public name
 from callboard.core.errors import CodecError, NotFound
 from callboard.core.records import JobState
-from callboard.core.storage.ids import FLOW_NAME, MEMBER
+from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.workflows.additions import more_of
-from callboard.core.workflows.inputs import Source, value_of
 from callboard.core.workflows.plan import MORE, At
 from callboard.core.workflows.progress import Stage, first_plan, plan_of, stages
-from callboard.core.workflows.workflow_results import results_of
+from callboard.core.workflows.workflow_results import step_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -69,9 +68,7 @@ def step_result(store: JobStore, flow_id: str, plan: FlowPlan, name: str,
     """Return what the jobs of a step returned. `read` decodes each result."""
     from callboard.core.execution.result_types import returned_in  # noqa: PLC0415 - keeps a producer's import fast
 
-    step, step_id = plan.step(name), f"{flow_id}{MEMBER}{name}"
-    source = Source(step_id, step is None or step.many, 0 if step is None else len(step.jobs))
-    return value_of(source, results_of(store, step_id), read or partial(returned_in, store))
+    return step_value(store, flow_id, plan, name, read or partial(returned_in, store))
 
 
 def cause_of(store: JobStore, record: JobRecord) -> tuple[JobRecord | None, int]:

@@ -23,13 +23,13 @@ from callboard.core.records import RESULT_TTL_S, JobState
 from callboard.core.storage.ids import CHILD, COMPENSATION_CHILD, is_compensation
 from callboard.core.storage.retention import as_default_ttl
 from callboard.core.storage.tags import index as index_tags
-from callboard.core.workflows.plan import Root
-from callboard.core.workflows.progress import first_plan, plan_of
+from callboard.core.workflows.progress import first_plan
+from callboard.core.workflows.workflow_results import kept_plan, step_value
 from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import JobsTogether, new_job_id
 from callboard.queue import Queue, bound_job
 from callboard.reads.results import returned_by
-from callboard.reads.workflows import flow_result, step_result
+from callboard.reads.workflows import flow_result
 from callboard.workflows import Workflow
 
 if TYPE_CHECKING:
@@ -184,8 +184,8 @@ def result(name: str, child_id: str, record: JobRecord | None) -> Any:
     store = store_of_jobs()
     if record is not None:
         return flow_result(store, record, bytes) if record.state is JobState.COMPLETED else returned_by(store, record)
-    link, row = parent_of(store, child_id), store.flow(child_id)
-    if link is None or row is None or (plan := plan_of(row)).root is not Root.DONE:
+    link, plan = parent_of(store, child_id), kept_plan(store, child_id)
+    if link is None or plan is None:
         raise JobFailed(f"job {child_id}, which was pushed as {name!r}, is gone: it was pruned, purged or forgotten "
                         "before this job came back to it", child_id)
-    return step_result(store, child_id, plan, link.last_step, bytes) if link.last_step else None
+    return step_value(store, child_id, plan, link.last_step, bytes) if link.last_step else None

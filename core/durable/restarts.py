@@ -16,6 +16,7 @@ from callboard.core.body import as_fork, is_fork, read_body
 from callboard.core.durable import history_format, streams
 from callboard.core.durable.children import children_among, only_job_of
 from callboard.core.durable.events import awaits_id
+from callboard.core.durable.gathered_results import missing_results
 from callboard.core.durable.history_format import begun_of, named, numbers_of, whole, with_entries
 from callboard.core.durable.job_warnings import JobWarning, put_warned
 from callboard.core.durable.primitives import PRIMITIVES, WAITS
@@ -24,7 +25,7 @@ from callboard.core.durable.rewind import open_children, rewind
 from callboard.core.durable.steps import ADDED, OURS, pack_steps, steps_of
 from callboard.core.errors import Conflict, NotFound, QueueError, Unavailable
 from callboard.core.execution import large_results
-from callboard.core.execution.result import reference_in
+from callboard.core.execution.result import RESULT_MAX_BYTES, reference_in
 from callboard.core.execution.run_entries import (
     SAGA_CHECK_MS,
     history_in,
@@ -178,7 +179,7 @@ class Restart(NamedTuple):
 
 
 def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -> Restart:
-    """Decide what a fork or rerun keeps, without writing. Raises Conflict, NotFound and CodecError."""
+    """Decide what a fork or rerun keeps, without writing. Raises Conflict, NotFound, ResultLost and CodecError."""
     job, history = stored.job, stored.history
     if reason := refusal(action, job) or _refusal_by_entries(stored):
         raise _refused(action, job.id, reason)
@@ -195,8 +196,8 @@ def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -
                                        "among the steps: name the step after it")
     children = open_children(history)
     states = states_of(stored.store, list(children.values()))
-    lost = [name for name, child in children.items() if states.get(child) is not JobState.COMPLETED]
-    rewound = rewind(job.id, history, step, lost if action == "fork" else ())
+    rewound = _rewind(action, stored, step, [name for name, child in children.items()
+                                             if states.get(child) is not JobState.COMPLETED])
     for name, child in children.items():
         if states.get(child) in LIVE and name in rewound.again:
             raise _refused(action, job.id, f"its child {name!r} would start again, and has not ended: wait for it, or "
@@ -207,6 +208,25 @@ def plan(action: Action, stored: StoredJob, step: str | None, label: str = "") -
     replaced = [begun_of(data).child
                 for name, data in named(history, history_format.CHILD).items() if name in rewound.again]
     return Restart(stored, rewound, _warnings(action, rewound), _failed_below(stored.store, replaced))
+
+
+def _rewind(action: Action, stored: StoredJob, step: str | None, not_completed: Sequence[str]) -> Rewound:
+    """Cut the history as if it had all results of gathered children. A fork gets copies; a rerun reads them itself."""
+    job, history = stored.job, stored.history
+    results: dict[str, dict[str, bytes]] = {}
+    if action == "fork" or step in open_children(history):
+        results = missing_results(stored.store, job, history)
+    if step in results:  # the order of their ends decides which start again
+        history = whole([history, *results.values()])
+    lost = [name for name in not_completed if name not in results]
+    rewound = rewind(job.id, history, step, lost if action == "fork" else ())
+    for name, entries in results.items():
+        if action == "fork" and name in rewound.kept:
+            rewound.history.update(entries)
+        else:
+            for entry in entries:
+                rewound.history.pop(entry, None)
+    return rewound
 
 
 def _warnings(action: Action, rewound: Rewound) -> list[JobWarning]:
@@ -352,7 +372,7 @@ def _release(restart: Restart, fork_id: str, is_new: Sequence[Expect]) -> list[C
     history.setdefault(history_format.FIRST_ID, job_id.encode())
     history |= {warning.key: warning.message.encode() for warning in restart.warnings}
     for name, data in history.items():
-        if not name.startswith(OURS) and reference_in(data) is not None:
+        if not name.startswith(OURS) and (len(data) > RESULT_MAX_BYTES or reference_in(data) is not None):
             history[name] = large_results.store_large(store, (fork_id, None), large_results.whole(store, data), name)
     writes = [*_put_history(fork_id, history),
               *(put for one in PRIMITIVES.values() for put in one.fork(restart.stored, history, fork_id)),

@@ -16,13 +16,13 @@ from callboard.core.storage.ids import MEMBER, SINGLE, flow_of
 from callboard.core.storage.job_states import in_parts
 from callboard.core.storage.payload_keys import sealing_of
 from callboard.core.workflows.additions import all_results
-from callboard.core.workflows.inputs import read_inputs
-from callboard.core.workflows.plan import Root
+from callboard.core.workflows.inputs import Source, read_inputs, value_of
+from callboard.core.workflows.plan import FlowPlan, Root
 from callboard.core.workflows.progress import first_plan, flows_of, plan_of
 from callboard.core.workflows.stored_plans import PLAN, RESULT
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
@@ -46,6 +46,19 @@ def results_of(store: JobStore, step_id: str) -> dict[int, bytes]:
     found = own if row is None else all_results(
         plan_of(row), name, lambda one: own if one == name else store.step_results(f"{flow}{MEMBER}{one}"))
     return {position: data and whole(store, data) for position, data in found.items()}
+
+
+def step_value(store: JobStore, flow_id: str, plan: FlowPlan, name: str, read: Callable[[bytes], Any]) -> Any:
+    """Return what the jobs of a step returned. `read` decodes each result."""
+    step, step_id = plan.step(name), f"{flow_id}{MEMBER}{name}"
+    source = Source(step_id, step is None or step.many, 0 if step is None else len(step.jobs))
+    return value_of(source, results_of(store, step_id), read)
+
+
+def kept_plan(store: JobStore, child: str) -> FlowPlan | None:
+    """Return a child's plan if it has completed. That and its results are kept for its parent when it is pruned."""
+    row = store.flow(child)
+    return plan if row is not None and (plan := plan_of(row)).root is Root.DONE else None
 
 
 def early_results(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, bytes]:

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import contextmanager
 
 import pytest
-from durable_rig import Days
+from durable_rig import DAY_S, Days
 
 import callboard
 from callboard.backends.durable import child_batches, run_state
@@ -152,6 +152,59 @@ def test_a_completion_shows_at_once_and_reaches_the_history_within_a_minute(days
     assert sorted(one.name for one in awaited) == [f"child {n}" for n in range(1, 6)]
     assert (days.work(SLEEP_MAX_S), days.work(10 * SLEEP_MAX_S)) == (1, 0)
     assert replays_after(days, outcomes[1:2]) == 1
+
+
+def cancel_after(days, job_id, outcomes, completed):
+    """Complete these children without waking their parent, and cancel all else. Return a time between the two."""
+    assert replays_after(days, [outcomes[n] for n in completed]) == 0
+    between_ms = days.rig.store.store_now_ms()
+    days.work(1)
+    days.queue.cancel(job_id)
+    for n, outcome in enumerate(outcomes):
+        if n not in completed:
+            days.rig.store.cancel(outcome.held.id.partition("~")[0])
+            days.finish(outcome)
+    days.work()
+    RAN.clear()
+    return between_ms
+
+
+@pytest.mark.parametrize("is_pruned", [True, False])
+def test_a_fork_has_the_results_that_its_cancelled_original_slept_through(days, is_pruned):
+    job_id, outcomes = start(days, [0, "large", None, 3, 4])
+    between_ms = cancel_after(days, job_id, outcomes, [0, 1, 2])
+    if is_pruned:
+        assert days.rig.store.prune_finished(until_ms=between_ms) == 6
+        days.work(DAY_S)
+    fork_id = days.queue.fork(job_id)
+    days.rig.store.prune_finished()
+    days.work(DAY_S)
+    assert (RAN, days.result(fork_id)) == ([3, 4], [0, "bytes", None, 3, 4])
+
+
+def test_such_a_result_stays_as_long_as_its_parent(days):
+    job_id, outcomes = start(days, list(range(5)))
+    days.rig.store.prune_finished(until_ms=cancel_after(days, job_id, outcomes, [1]))
+    days.work(DAY_S)
+    assert days.queue.result(job_id, step="child 1", timeout=0) == 1
+    days.rig.store.prune_finished()
+    days.work(DAY_S)
+    assert not days.rig.store.read_entries([], lengths_of="result").lengths
+
+
+@pytest.mark.parametrize("action", ["fork", "rerun"])
+def test_a_restart_from_such_a_child_keeps_those_that_completed_before_it(days, action):
+    job_id, outcomes = start(days, values := list(range(5)))
+    if action == "fork":
+        cancel_after(days, job_id, outcomes, [2, 1, 0])
+        job_id = days.queue.fork(job_id, "child 1")
+    else:
+        replays_after(days, outcomes[2::-1])
+        RAN.clear()
+        days.queue.rerun(job_id, "child 1")
+        replays_after(days, outcomes[3:])
+    days.work()
+    assert (RAN, days.result(job_id)) == ([0, 1, 3, 4] if action == "fork" else [0, 1], values)
 
 
 def test_each_child_keeps_its_own_outcome(days):
