@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.durable.step_history import store_of_jobs
 from callboard.core.errors import QueueError, StaleToken, StoreUnavailable, TimeLimitExceeded
 
 if TYPE_CHECKING:
@@ -62,7 +60,6 @@ class ChildBatch:
         if not self._children:
             return
         try:
-            self._index_tags()
             is_written = self.history.write_with_jobs(self._entries(), self.jobs)
         except (StoreUnavailable, StaleToken, TimeLimitExceeded):
             raise
@@ -79,13 +76,7 @@ class ChildBatch:
         """Prepare their push for a store call that other runs share; see `StepHistory.begin_push`."""
         if not self._children:
             return None
-        self._index_tags()
         return self.history.begin_push(locks, self._entries(), self.jobs)
 
     def _entries(self) -> dict[str, bytes]:
         return {self.history.pushed.key(child.name): child.begun.pack() for child in self._children}
-
-    def _index_tags(self) -> None:
-        from callboard.core.storage.tags import index  # noqa: PLC0415 - most jobs with steps have no children
-
-        index(store_of_jobs(), self.jobs, time.time_ns() // 1000)

@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
+from callboard.backends.clock import tag_time_us
 from callboard.backends.executors.ports import providers
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
@@ -349,6 +350,9 @@ class StepHistory(History):
         return self._push_write(entries, jobs)
 
     def _push_write(self, entries: Mapping[str, bytes], jobs: Sequence[NewJob]) -> PageWrite | None:
+        from callboard.core.storage import tags  # noqa: PLC0415 - most jobs with steps have no children
+
+        tags.index(store_of_jobs(), jobs, tag_time_us())
         with self._lock:
             new, also = dict(self._new), list(self._with)
         if any(isinstance(one, Move) for one in also) or any(map(_is_large, new, new.values())):

@@ -11,6 +11,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.clock import tag_time_us
 from callboard.celery_broker.apps import local_app, options_of
 from callboard.celery_broker.internals import find_task
 from callboard.config.sources import Config
@@ -100,7 +101,7 @@ class Publisher:
             # The first job enters the tag index only now: most tasks have no second, and it costs a round trip.
             first = [] if tags.read(self.store, job.id, tags.Mark(), 1)[0] else [job]
             job = replace(job, id=f"{job.id}+{digest(f'{queue} {message.delivery_tag}')}")
-            tags.index(self.store, [*first, job], time.time_ns() // 1000)
+            tags.index(self.store, [*first, job], tag_time_us())
             self._write(job)
         if due_soon((job.delay_s,)):
             self.store.notify(DUE_TOPIC)

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.clock import tag_time_us
 from callboard.backends.handoff import OnDemandThread, PerStore, TaskWaiter, ThreadWaiter, Waiter, wake_all
 from callboard.backends.store.lock_waits import waits_briefly
 from callboard.backends.threads import started
@@ -60,11 +61,6 @@ def have_tags(jobs: Sequence[NewJob]) -> bool:
         if may_have_tags(job.body):
             return True
     return False
-
-
-def tag_time_us() -> int:
-    """Return the time for the tag index. It only sorts search results: the store's time would cost a round trip."""
-    return time.time_ns() // 1000
 
 
 def _notify_if_due(store: JobStore, jobs: Sequence[NewJob]) -> None:

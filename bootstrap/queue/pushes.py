@@ -9,6 +9,7 @@ from itertools import chain
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Protocol, Unpack, runtime_checkable
 
+from callboard.backends.clock import tag_time_us
 from callboard.config.addresses import mask_url
 from callboard.core.definitions.definition import BoundJob, JobDefinition
 from callboard.core.definitions.hooks import hooks
@@ -30,7 +31,7 @@ from callboard.pushes.job_template import (
     refuse_debounced,
     refuse_id,
 )
-from callboard.pushes.shared_writes import have_tags, push_one, tag_time_us, write_jobs, writes_of
+from callboard.pushes.shared_writes import have_tags, push_one, write_jobs, writes_of
 from callboard.pushes.taken_ids import check_id_holders, possible_repeats, report_duplicates
 from callboard.queue.base import JoiningStore, QueueBase
 

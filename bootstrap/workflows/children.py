@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
@@ -22,7 +21,6 @@ from callboard.core.limits.wait_lists import serial_key
 from callboard.core.records import RESULT_TTL_S, JobState
 from callboard.core.storage.ids import CHILD, COMPENSATION_CHILD, is_compensation
 from callboard.core.storage.retention import as_default_ttl
-from callboard.core.storage.tags import index as index_tags
 from callboard.core.workflows.progress import first_plan
 from callboard.core.workflows.workflow_results import kept_plan, step_value
 from callboard.pushes.hooks import within_hooks
@@ -148,9 +146,7 @@ class _ChildQueue(Queue):
 
     def _write_flow(self, jobs: Sequence[NewJob], connection: object) -> tuple[str, ...]:
         jobs = _checked(self._parent, jobs)
-        if is_small := _is_small(jobs):
-            index_tags(self.store, jobs, time.time_ns() // 1000)
-        if self._link(_last_step(jobs), jobs if is_small else ()):
+        if self._link(_last_step(jobs), jobs if _is_small(jobs) else ()):
             return tuple(job.id for job in jobs)
         return super()._write_flow(jobs, connection)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 
 import pytest
 from durable_rig import DAY_S, Days
@@ -16,6 +16,7 @@ from callboard.core.durable.events import all_awaited_by
 from callboard.core.durable.gathers import SLEEP_MAX_S
 from callboard.core.execution.result import RESULT_MAX_BYTES
 from callboard.core.records import JobState, QueueLimits
+from callboard.core.storage import tags
 
 RAN = []
 
@@ -244,6 +245,13 @@ def test_a_lost_push_starts_each_child_once_and_keeps_their_order(days, monkeypa
     assert [bound[flow].number for flow in flows] == [1, 2, 3, 4]
     replays_after(days, outcomes)
     assert days.result(job_id) == values == RAN
+
+
+@pytest.mark.parametrize("has_hook", [False, True])
+def test_children_are_in_the_tag_index(days, monkeypatch, has_hook):
+    monkeypatch.setattr(hooks, "around_push", [nullcontext] if has_hook else [])
+    _, outcomes = start(days, [0, 1], "gather", {"tags": ["page"]})
+    assert tags.all_ids(days.rig.store, "page")[0] == {outcomes[0].held.id, outcomes[1].held.id}
 
 
 def test_a_push_hook_surrounds_the_write_of_each_child(days, monkeypatch):
