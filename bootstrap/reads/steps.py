@@ -6,13 +6,15 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.durable.children import parent_of
 from callboard.core.durable.sagas import undone_by
-from callboard.core.durable.step_views import StepError, history_steps, with_state
+from callboard.core.durable.step_views import HistoryStep, StepError, history_steps, with_state
 from callboard.core.error_record import read_error
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import find_job
-from callboard.core.storage.job_states import states_of
+from callboard.core.storage.job_states import in_parts, states_of
+from callboard.core.workflows.plan import Root
 from callboard.core.workflows.progress import plan_of
 from callboard.reads.histories import read_history
 from callboard.reads.results import returned_by
@@ -21,7 +23,7 @@ from callboard.reads.workflows import cause_of, is_flow, steps_of
 
 if TYPE_CHECKING:
 
-    from callboard.core.durable.step_views import HistoryStep, StepView
+    from callboard.core.durable.step_views import StepView
     from callboard.core.monitoring.history import Entry, History
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
@@ -77,9 +79,23 @@ def _follow_children(store: JobStore, steps: list[HistoryStep]) -> None:
     """Add to the children whose results the job has not taken what their own records say."""
     positions = {view.child: at for at, (view, _) in enumerate(steps) if view.child and not view.done}
     states = states_of(store, list(positions))
+    pruned = [child for child in positions if states.get(child) in (None, JobState.FORGOTTEN)]
+    completed = [child for child, state in states.items() if state is JobState.COMPLETED]
+    completed += [row.flow for part in in_parts(pruned) for row in store.flows(part) if plan_of(row).root is Root.DONE]
+    for child in completed:
+        view, entry = steps[positions[child]]
+        if entry.error is None:
+            view = replace(with_state(view, "done"), _read=partial(_child_result, store, child))
+            steps[positions[child]] = HistoryStep(view, entry._replace(state="done"))
     chosen = sorted(states, key=lambda child: states[child] is not JobState.FAILED)[:_CHILDREN_MAX]
-    for child in store.records(chosen) if chosen else ():
-        steps[positions[child.id]] = _with_outcome(store, steps[positions[child.id]], child)
+    for record in store.records(chosen) if chosen else ():
+        steps[positions[record.id]] = _with_outcome(store, steps[positions[record.id]], record)
+
+
+def _child_result(store: JobStore, child: str) -> Any:
+    """Read a completed child's result without its record, which may be pruned. Raises NotFound."""
+    link, steps = parent_of(store, child), steps_of(store, child)
+    return steps[link.last_step].result() if link is not None and link.last_step else None
 
 
 def _with_compensations(store: JobStore, job: JobRecord, steps: list[HistoryStep]) -> list[HistoryStep]:

@@ -183,6 +183,17 @@ def test_a_fork_has_the_results_that_its_cancelled_original_slept_through(days, 
     assert (RAN, days.result(fork_id)) == ([3, 4], [0, "bytes", None, 3, 4])
 
 
+@pytest.mark.parametrize("is_pruned", [True, False])
+def test_such_a_child_is_done_among_its_parents_steps(days, monkeypatch, is_pruned):
+    monkeypatch.setattr("callboard.reads.steps._CHILDREN_MAX", 1)
+    job_id, outcomes = start(days, list(range(4)))
+    between_ms = cancel_after(days, job_id, outcomes, [1, 2])
+    if is_pruned:
+        days.rig.store.prune_finished(until_ms=between_ms)
+    assert [(step.state, step.result()) for step in days.queue.steps(job_id).values()] == [
+        ("failed", None), ("done", 1), ("done", 2), ("failed", None)]
+
+
 def test_such_a_result_stays_as_long_as_its_parent(days):
     job_id, outcomes = start(days, list(range(5)))
     days.rig.store.prune_finished(until_ms=cancel_after(days, job_id, outcomes, [1]))
