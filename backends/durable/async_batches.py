@@ -9,7 +9,8 @@ from contextvars import Context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from callboard.backends.durable.run_state import store_threads
+from callboard.backends.durable.run_state import RunState, store_threads
+from callboard.backends.durable.step_history import write_together
 from callboard.core.errors import in_words
 
 if TYPE_CHECKING:
@@ -37,6 +38,14 @@ async def try_batched(operation: Callable[[Sequence[T]], None], item: T) -> None
     if batcher is None or batcher.loop is not loop:
         batcher = vars(_local)[operation.__qualname__] = _Batcher(loop, threads, operation)
     await batcher.submit(item)
+
+
+async def write_history(state: RunState) -> None:
+    """Store the new entries of a run's history, together with those of other jobs if possible."""
+    if state.history.is_dirty:
+        await try_batched(write_together, state.history)
+    if state.history.is_dirty:
+        await state.with_retries_async(state.history.write)
 
 
 class _Batcher:

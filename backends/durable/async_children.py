@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.backends.durable.async_batches import try_batched
+from callboard.backends.durable.async_batches import try_batched, write_history
 from callboard.backends.durable.child_batches import is_full
 from callboard.backends.durable.child_waits import Child, slot_wait_of
-from callboard.backends.durable.step_history import commit_together, store_of_jobs, write_together
+from callboard.backends.durable.step_history import commit_together, store_of_jobs
 from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.interpreter.async_tasks import gatherer_of
 from callboard.core.durable import slot_wait
@@ -110,14 +110,8 @@ class AsyncChildren:
     async def write_results(self) -> None:
         """Store the results that `take` has left unwritten."""
         if self._unwritten_bytes:
-            await self._write()
+            await write_history(self._state)
             self._unwritten_bytes = 0
-
-    async def _write(self) -> None:
-        if self._history.is_dirty:
-            await try_batched(write_together, self._history)
-        if self._history.is_dirty:
-            await self._state.with_retries_async(self._history.write)
 
     async def wait_in_slot(self, waits: Sequence[Wait], *, is_alone: bool) -> bool:
         """Wait for children that were just pushed. Return False if the job is to sleep."""
@@ -125,7 +119,7 @@ class AsyncChildren:
         if len(children) < len(waits) or (since_s := self._waits_since_s(newest := children[-1])) is None:
             return False
         self._state.commit()
-        await self._write()
+        await write_history(self._state)
         poll = _Poll([[child.begun.child for child in gather] for gather in _gathers(children)])
         if is_alone and newest.has_early_result:
             poll.only_job = only_job_of(newest.begun.child)

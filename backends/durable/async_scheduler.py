@@ -16,7 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.durable import stops
-from callboard.backends.durable.async_batches import try_batched
+from callboard.backends.durable.async_batches import try_batched, write_history
 from callboard.backends.durable.step_calls import StepCall
 from callboard.backends.durable.step_history import read_store_time, write_together
 from callboard.backends.interpreter.async_tasks import (
@@ -451,10 +451,7 @@ class Scheduler:
         turns, self._starts = [turn for turn in self._starts if not turn.is_over], []
         if turns:
             self._state.commit([turn.wait.name for turn in turns])
-        if self._history.is_dirty:
-            await try_batched(write_together, self._history)
-        if self._history.is_dirty:
-            await self._state.with_retries_async(self._history.write)
+        await write_history(self._state)
         for turn in turns:
             if not turn.is_over:
                 turn.future.set_result(None)

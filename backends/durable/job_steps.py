@@ -235,11 +235,16 @@ class JobSteps(RunState):
         return self._unawaited.add(awaited, f"a{verb}({name!r})", awaited(), is_wait=True)
 
     def _new_wait(self, verb: Verb, call: DurableCall, args: Sequence[Any]) -> Wait:
-        if verb not in ("take", "take_many"):
-            return _new_wait(verb, call, args)
-        from callboard.backends.durable.inbox_waits import Take  # noqa: PLC0415 - see the class
+        if verb in ("take", "take_many"):
+            from callboard.backends.durable.inbox_waits import Take  # noqa: PLC0415 - see the class
 
-        return Take(call, self._own_inbox(), *args)
+            return Take(call, self._own_inbox(), *args)
+        from callboard.backends.durable import child_waits, event_waits, first_wait, waits  # noqa: PLC0415 - likewise
+
+        kinds: dict[Verb, Callable[..., Wait]] = {
+            "sleep": waits.Sleep, "receive": event_waits.Receive, "run": child_waits.Child,
+            "wait_first": first_wait.First, "compensate": child_waits.Compensation}
+        return kinds[verb](call, *args)
 
     def _own_inbox(self) -> RunInbox:
         from callboard.backends.durable.inbox_waits import RunInbox  # noqa: PLC0415 - see the class
@@ -650,15 +655,6 @@ def _load_states(runs: Sequence[JobSteps]) -> None:
     jobs = [(run.context.job_id, run.context.serial or "") for run in runs]
     for run, loaded in zip(runs, load_many(store_of_jobs(), jobs), strict=True):
         run.load_state(loaded)
-
-
-def _new_wait(verb: Verb, call: DurableCall, args: Sequence[Any]) -> Wait:
-    from callboard.backends.durable import child_waits, event_waits, first_wait, waits  # noqa: PLC0415 - lazy
-
-    kinds: dict[Verb, Callable[..., Wait]] = {
-        "sleep": waits.Sleep, "receive": event_waits.Receive, "run": child_waits.Child, "wait_first": first_wait.First,
-        "compensate": child_waits.Compensation}
-    return kinds[verb](call, *args)
 
 
 def _at_limit(error: BaseException) -> bool:

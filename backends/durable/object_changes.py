@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
+from callboard.backends.durable.error_objects import lookup, name_of
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
 
@@ -82,7 +84,7 @@ class Snapshot:
         if kind is timedelta:
             return Node(value, ["timedelta", value.days, value.seconds, value.microseconds])
         if issubclass(kind, Enum):
-            return Node(value, ["enum", _name(kind), value.name])
+            return Node(value, ["enum", name_of(kind), value.name])
         if id(value) not in self._seen:
             self._seen[id(value)] = Node(value, ["opaque", kind.__name__])  # for a cycle
             if depth < _DEPTH_MAX:
@@ -118,7 +120,7 @@ class Snapshot:
             fields |= {**(value.__pydantic_extra__ or {}), **(value.__pydantic_private__ or {})}
         parts = {name: self._node(item, depth) for name, item in fields.items()
                  if not name.startswith("_" if is_service else "__")}
-        data = ["record", _name(kind), {name: part.data for name, part in parts.items()}]
+        data = ["record", name_of(kind), {name: part.data for name, part in parts.items()}]
         return Node(value, data if _is_record(kind) else ["opaque", kind.__name__], parts, is_service)
 
 
@@ -126,16 +128,12 @@ def _package(kind: type) -> str:
     return kind.__module__.partition(".")[0]
 
 
-def _name(kind: type) -> str:
-    return f"{kind.__module__}:{kind.__qualname__}"
-
-
 def _is_record(kind: type) -> bool:
-    return is_dataclass(kind) or hasattr(kind, "model_construct") or _name(kind) == "types:SimpleNamespace"
+    return is_dataclass(kind) or hasattr(kind, "model_construct") or name_of(kind) == "types:SimpleNamespace"
 
 
 def _is_library(kind: type) -> bool:
-    return _name(kind) != "types:SimpleNamespace" and _is_installed(_package(kind), kind.__module__)
+    return name_of(kind) != "types:SimpleNamespace" and _is_installed(_package(kind), kind.__module__)
 
 
 @cache
@@ -209,10 +207,7 @@ def _decoded(data: Any) -> Any:
 
 def _instance(name: str, state: Any) -> object:
     """Rebuild a member of an enum, or a record. Nothing is imported, and no `__init__` is called."""
-    module, _, qualname = name.partition(":")
-    kind: Any = sys.modules.get(module)
-    for part in qualname.split("."):
-        kind = getattr(kind, "__dict__", {}).get(part)
+    kind, qualname = lookup(name), name.partition(":")[2]
     if not issubclass(kind.__class__, type) or not (Enum in kind.__mro__ or _is_record(kind)):
         raise NotRestorable(f"the class {qualname} is not at the top level of an imported module")
     if Enum in kind.__mro__:

@@ -86,7 +86,7 @@ class StreamWriter:
     def is_dirty(self) -> bool:
         """True if there is something to write."""
         with self._lock:
-            return self._first is None or bool(self._entries) or self._stored < len(self._chunks)
+            return self._first is None or bool(self._entries) or self.has_chunks
 
     @property
     def is_full(self) -> bool:
@@ -171,7 +171,7 @@ class StreamWriter:
             with self.writing:
                 self.check()
                 self.make_chunks()
-                while self._stored < len(self._chunks):
+                while self.has_chunks:
                     change, _ = self.change()
                     if write_with_step and self._sent == len(self._chunks) and (version := write_with_step(change)):
                         self.written(version)
@@ -213,7 +213,7 @@ class StreamWriter:
     def _begin(self) -> Head:
         """Prepare the rollbacks of earlier runs' pieces. Those outside steps stay if a finished step's follow them."""
         history = self._history
-        head = self._take_head(history.stream_head)
+        head, self._version = _head_and_version(history.stream_head)
         rollbacks = [Entry(step, None) for step in head.open_steps if step is not None and not history.is_stored(step)]
         if None in head.open_steps and any(map(is_result, history.names(""))):
             self._replay = StreamReplay([*read_entries(self.store, history.run[0], head), *rollbacks],
@@ -222,10 +222,6 @@ class StreamWriter:
             self._entries[:0] = rollbacks if self._replay.expected else [Entry(step, None) for step in head.open_steps]
             self._first = head
         return head
-
-    def _take_head(self, entries: Sequence[KvEntry]) -> Head:
-        self._version = entries[0].version if entries else ABSENT
-        return head_in(entries[0].data if entries else None)
 
     def _count_buffer(self) -> None:
         self._buffered_bytes = (sum(len(chunk.data) for chunk in self._chunks[self._stored :])
@@ -249,7 +245,7 @@ class StreamWriter:
         if version is None:  # an answer was lost, or a write, or the run is over
             job_id, heads = self._history.run[0], [self._first, *(chunk.head for chunk in self._chunks)]
             (entries,) = self.store.read_entries([ByIds(DATA, [stream_id(job_id)])]).entries
-            head, version = head_in(entries[0].data if entries else None), entries[0].version if entries else ABSENT
+            head, version = _head_and_version(entries)
             if version == self._version or head not in heads:
                 self.error = StaleToken(f"job {job_id} has ended or was reassigned: what it emits here is not stored")
                 raise self.error
@@ -257,6 +253,10 @@ class StreamWriter:
         with self._lock:
             self._stored, self._version = self._sent, version
             self._count_buffer()
+
+
+def _head_and_version(entries: Sequence[KvEntry]) -> tuple[Head, int]:
+    return (head_in(entries[0].data), entries[0].version) if entries else (Head(), ABSENT)
 
 
 class _Flusher:

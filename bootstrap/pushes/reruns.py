@@ -10,6 +10,7 @@ from callboard.core.durable.events import event_id
 from callboard.core.durable.history import History
 from callboard.core.durable.published import drop_values
 from callboard.core.errors import Conflict, NotFound
+from callboard.core.execution.run_entries import load_history
 from callboard.core.kv.kinds import AWAITS, EVENT
 from callboard.core.kv.values import Change, Drop, Move
 from callboard.core.lifecycle import Event
@@ -83,12 +84,12 @@ def _ended_jobs(store: JobStore, flow_id: str, steps: Sequence[StepPlan]) -> lis
 def _drops(store: JobStore, flow_id: str, job_ids: Sequence[str]) -> Iterator[Drop]:
     """Yield deletions of the jobs' events and values. They go now, so that an event sent right after counts as new."""
     for job_id in stored.remembering(store, job_ids):
-        names = stored.names_of(store, job_id)
-        if stored.has_added(names):
+        entries = load_history(store, job_id)
+        if stored.has_added(entries):
             raise Conflict(f"job {job_id} has added jobs to the workflow, and would add them again: rerun what it has "
                            "added, or push the workflow again", job=job_id)
-        yield from (Drop(AWAITS, job_id), *approvals.drops(job_id), *drop_values(job_id, names))
-        history = History(dict.fromkeys(names, b""))
+        yield from (Drop(AWAITS, job_id), *approvals.drops(job_id), *drop_values(job_id, entries))
+        history = History(entries)
         events = {*history.waits("event").names(), *history.asked.names()}
         yield from (Drop(EVENT, event_id(mailbox_id, name)) for name in sorted(events)
                     for mailbox_id in (flow_id, job_id))

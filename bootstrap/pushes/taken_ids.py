@@ -73,10 +73,9 @@ def report_duplicates(store: JobStore, jobs: Sequence[NewJob], stored_ids: Seque
 def _root_of(store: JobStore, job_id: str) -> str:
     """Return the topmost ancestor: no other job of a family can have a unique key."""
     from callboard.core.durable.children import parent_of  # noqa: PLC0415 - keeps a producer's import fast
-    from callboard.core.storage.ids import CHILD  # noqa: PLC0415 - as above
 
     seen: set[str] = set()
-    while job_id.startswith(CHILD) and job_id not in seen and (link := parent_of(store, job_id)) is not None:
+    while job_id not in seen and (link := parent_of(store, job_id)) is not None:
         seen.add(job_id)
         job_id = link.parent
     return flow_of(job_id)

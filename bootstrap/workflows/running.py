@@ -22,6 +22,7 @@ from callboard.core.limits.key_spec import limit_option
 from callboard.core.records import RESULT_TTL_S
 from callboard.core.storage import tags
 from callboard.core.storage.ids import MEMBER, flow_of, step_of
+from callboard.core.storage.job_states import in_parts
 from callboard.core.workflows.additions import (
     MARK_BYTES,
     check_more,
@@ -49,7 +50,6 @@ if TYPE_CHECKING:
 
 _ALONE: Final = b"\0"
 """The marker stored for an added step that is not a list of jobs."""
-_READ_MAX: Final = 1_000
 
 
 class RunningWorkflow:
@@ -189,8 +189,7 @@ class RunningWorkflow:
         if self._context.attempt == 1 and not self._context.losses and not self._unsure:
             return []
         ids = [job.id for job in jobs]
-        found = {row.id: (row.name, row.body) for start in range(0, len(ids), _READ_MAX)
-                 for row in self._store.records(ids[start : start + _READ_MAX])}
+        found = {row.id: (row.name, row.body) for part in in_parts(ids) for row in self._store.records(part)}
         return [job for job in jobs if found.get(job.id) == (job.name, job.body)]
 
     def _plan(self) -> FlowPlan:

@@ -5,10 +5,10 @@ A link is a `data` entry in the parent's list, so it is deleted with the parent.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.codec import decode, encode
-from callboard.core.errors import CodecError, PermanentError
+from callboard.core.codec import decode_or_none, encode
+from callboard.core.errors import PermanentError
 from callboard.core.kv.kinds import DATA
 from callboard.core.kv.values import ByIds, InList, Put
 from callboard.core.lifecycle import LIVE
@@ -91,10 +91,7 @@ def ask_links(job_id: str, limit: int) -> InList:
 
 def _link_in(entry: KvEntry) -> Link:
     link = Link(entry.id.removeprefix(_PREFIX), entry.list_name)
-    try:
-        found: Any = decode(entry.data)
-    except CodecError:
-        return link
+    found = decode_or_none(entry.data)
     match found:
         case [str(name), list(), str(last_step), *_] if all(isinstance(mailbox_id, str) for mailbox_id in found[1]):
             mailbox_ids = dict.fromkeys([*found[1][: 2 * ANCESTORS_MAX], link.parent])

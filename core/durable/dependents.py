@@ -143,5 +143,4 @@ def has_completed_sagas(store: JobStore, flow: str) -> bool:
 
 
 def _started(flow: str, plan: FlowPlan) -> list[str]:
-    steps = () if plan.root is Root.GONE else plan.steps  # such a plan is no longer updated
-    return [step.job_id(flow, index) for step in steps for index in step.positions(At.OPEN, At.STOPS)]
+    return [] if plan.root is Root.GONE else plan.job_ids(flow, At.OPEN, At.STOPS)  # such a plan is no longer updated

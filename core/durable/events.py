@@ -18,7 +18,7 @@ from enum import Enum, auto
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
-from callboard.core.codec import decode, encode
+from callboard.core.codec import decode, decode_or_none, encode
 from callboard.core.durable.steps import AS_EVENTS, WaitKind, step_name
 from callboard.core.errors import CodecError, InvalidArgument, NotFound
 from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_result
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.kv.values import KvEntry
+    from callboard.core.storage.job_states import StateReader
 
 AWAITED_MAX: Final = 2_000
 """The maximum number of things that one job waits for. An event has an `awaits` entry for each mailbox."""
@@ -45,14 +46,6 @@ SENDER_MAX: Final = 200
 _WAITERS_READ: Final = 100
 REUSED: Final = "event_reused"
 """The code of the warning for a wait that gets another wait's answer."""
-
-
-class EventStore(Protocol):
-    """The operation that events need in addition to `KvStore`."""
-
-    def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
-        """Return the jobs' states, as `OperatorStore.job_states` does."""
-        ...
 
 
 class Joining(Protocol):
@@ -233,7 +226,7 @@ def answer_in(entry: KvEntry) -> Answer:
 
 def awaited_in(entry: KvEntry) -> Awaited | None:
     """Decode an `awaits` entry, or return None if another program or a newer version wrote it."""
-    match _plain(entry):
+    match decode_or_none(entry.data):
         case [int(what), str(name), int(since_ms), *more] if what in set(WaitKind):
             kind = next((one for one, prefix in AS_EVENTS.items() if name.startswith(prefix)), WaitKind(what))
             return Awaited(kind, name.removeprefix(AS_EVENTS.get(kind, "")),
@@ -245,18 +238,11 @@ def awaited_in(entry: KvEntry) -> Awaited | None:
 
 def call_in(entry: KvEntry) -> WakeRequest | None:
     """Decode a `wakes` entry, or return None if it is unreadable."""
-    match _plain(entry):
+    match decode_or_none(entry.data):
         case [str(mailbox_id), str(name), int(tries), *_] if mailbox_id:
             return WakeRequest(mailbox_id, name, tries)
         case _:
             return None
-
-
-def _plain(entry: KvEntry) -> Any:
-    try:
-        return decode(entry.data)
-    except CodecError:
-        return None
 
 
 def awaited_by(store: KvStore, job_ids: Sequence[str]) -> dict[str, Awaited]:
@@ -273,7 +259,7 @@ def all_awaited_by(store: KvStore, job_ids: Sequence[str], limit: int) -> dict[s
     """Return the first things that each of these sleeping jobs waits for, and its nearest timer."""
     entries, ids = list(store.read_entries([ByIds(AWAITS, job_ids)]).entries[0]), list[str]()
     for entry in entries:
-        match _plain(entry):
+        match decode_or_none(entry.data):
             case [_, _, _, int(count), *_] if count > 1:
                 ids += [awaits_id(entry.id, number) for number in {*range(1, min(count, limit)), count - 1}]
             case _:
@@ -342,7 +328,7 @@ def new_event(name: str, value: object, reply: Reply) -> Answer:
 
 def send(store: KvStore, job_id: str, name: str, value: object, connection: object = None,
          reach: Reach = Reach.SHARED, *, reply: Reply = NO_REPLY) -> bool:
-    """Send an event; see `Queue.send`. The store must be an `EventStore` and, with a connection, `Joining`."""
+    """Send an event; see `Queue.send`. The store must be a `StateReader` and, with a connection, `Joining`."""
     flow, event = flow_of(job_id), new_event(name, value, reply)
     if (state := _state_of(store, flow, connection)) not in LIVE:
         raise _nobody(flow, name, state)
@@ -364,7 +350,7 @@ def send(store: KvStore, job_id: str, name: str, value: object, connection: obje
 
 
 def _state_of(store: KvStore, job_id: str, connection: object) -> JobState | None:
-    state = cast("EventStore", store).job_states([job_id]).get(job_id)
+    state = cast("StateReader", store).job_states([job_id]).get(job_id)
     if state in (None, JobState.FORGOTTEN) and connection is not None:
         return cast("Joining", store).state_within(job_id, connection)
     return state
@@ -408,7 +394,7 @@ def send_and_wake(entry: KvEntry, name: str, value: object, now_ms: int, reply: 
     It bypasses the leader, so do not use it for a job with keys, or with children that may wait for the event.
     """
     job_id = entry.id
-    match _plain(entry):
+    match decode_or_none(entry.data):
         case [WaitKind.EVENT, awaited, _,
               1] if awaited == name and entry.list_name == job_id and entry.position > now_ms:
             sent = answer(job_id, new_event(name, value, reply)._replace(taker=job_id))

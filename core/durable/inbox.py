@@ -6,12 +6,11 @@ Its entries are in one list, the `inbox_id`: the job's id, or a digest of the ke
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 from dataclasses import replace
 from hashlib import sha256
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
+from callboard.core.codec import FRAME_MAX_BYTES, decode, decode_or_none, encode
 from callboard.core.durable.children import only_job_of
 from callboard.core.durable.events import WakeRequest, put_call
 from callboard.core.durable.history_format import TAKE
@@ -130,12 +129,6 @@ def stored_job(entries: Sequence[KvEntry]) -> NewJob:
         raise CodecError(f"the inbox's next reader can't be read: {error}", cause=error) from error
 
 
-def _fields(entry: KvEntry) -> Any:
-    with suppress(CodecError):  # the next post or take replaces it
-        return decode(entry.data)
-    return None
-
-
 class Inbox:
     """The `inbox` entries of a inbox id, as they were read.
 
@@ -152,14 +145,14 @@ class Inbox:
         self.waiter: Waiter | None = None
         self.counts, self.floor = dict[str, int](), 0
         for entry in entries:
-            match _fields(entry):
+            match decode_or_none(entry.data):
                 case [int(count), int(floor), *_]:
                     self.counts[entry.id], self.floor = count, max(self.floor, floor)
                 case [str(reader), bytes(key_spec), str(first), int(idle), bool(continues), *_]:
                     self.head = Head(reader, key_spec, first, idle, continues)
                 case [str(job_id), str(name), int(wake_at), int(version), *_]:
                     self.waiter = Waiter(job_id, name, wake_at, version)
-                case _:
+                case _:  # the next post or take replaces it
                     pass
         self.posted = sum(self.counts.values())
 

@@ -100,8 +100,8 @@ def waiting_for_turns(store: JobStore, job_ids: Sequence[str]) -> dict[str, str]
         jobs = [job for part in in_parts(job_ids) for job in store.records(part)]
         found |= {job.id: key for job in jobs if job.state is JobState.WAITING and (key := serial_key(job.key_spec))}
         flows = [link.child for job in jobs if is_asleep(job) for link in children_of(store, job.id, AWAITED_MAX)]
-        job_ids = [step.job_id(row.flow, index) for part in in_parts(flows) for row in store.flows(part)
-                   for step in plan_of(row).steps for index in step.positions(At.OPEN)]
+        job_ids = [job_id for part in in_parts(flows) for row in store.flows(part)
+                   for job_id in plan_of(row).job_ids(row.flow, At.OPEN)]
         if not job_ids:
             break
     return found

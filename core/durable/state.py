@@ -206,18 +206,14 @@ def _result_id(job_id: str) -> str:
 
 
 def _puts(loaded: Loaded, data: bytes) -> list[Put]:
-    put, is_new = _put(loaded.key, data, loaded.position), loaded.version == ABSENT
-    owners = after_save(loaded.owners, loaded.labels, is_new=is_new)
+    put = Put(STATE, loaded.key, data, position=loaded.position or crc32(loaded.key.encode(errors="replace")))
+    owners = after_save(loaded.owners, loaded.labels, is_new=loaded.version == ABSENT)
     return [put] if owners is None or owners == loaded.owners else [put, put_owners(loaded.key, owners)]
 
 
 def drops(key: str) -> list[Drop]:
     """Return the deletion of a state, with the record of its owners."""
     return [Drop(STATE, key), Drop(STATE, key + SUFFIX)]
-
-
-def _put(key: str, data: bytes, position: int = 0) -> Put:
-    return Put(STATE, key, data, position=position or crc32(key.encode(errors="replace")))
 
 
 def read(store: KvStore, key: str) -> dict[str, Any]:

@@ -18,7 +18,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, cast
 
 from callboard.core.body import may_have_tags, read_body
-from callboard.core.codec import decode, encode
+from callboard.core.codec import decode_or_none, encode
 from callboard.core.errors import CodecError
 from callboard.core.kv.values import NUMBER_MAX, Change, Drop, Expect, InList, Put
 from callboard.core.records import JobState, NewBatch
@@ -220,11 +220,7 @@ def all_lists(store: JobStore, tag: str) -> list[str]:
 
 def _ids_in(entry: KvEntry) -> list[str]:
     """Decode an entry's job ids. A malformed entry gives none, and the search continues without it."""
-    try:
-        found = decode(entry.data)
-    except CodecError:
-        return []
-    match found:
+    match decode_or_none(entry.data):
         case [[*ids], *_]:
             return [one for one in ids if isinstance(one, str) and one.isprintable()]
         case _:
@@ -309,11 +305,7 @@ def batch_without(job_ids: Collection[str], deleted: Collection[str], entry: KvE
 
 def _batch_in(entry: KvEntry) -> Batch | None:
     """Decode a batch, or return None if it is malformed."""
-    try:
-        found = decode(entry.data, array_max=_ELEMENTS_MAX)
-    except CodecError:
-        return None
-    match found:
+    match decode_or_none(entry.data, array_max=_ELEMENTS_MAX):
         case [[*ids], {**lists}, int(pause_ms), *_]:
             batch = Batch(ids, cast("dict[str, list[int]]", lists), pause_ms)
         case _:

@@ -113,23 +113,23 @@ def _unreadable() -> CodecError:
 
 
 def read_inputs(inputs: Mapping[str, Input], results: Callable[[str], Mapping[int, bytes]],
-                result: Callable[[str], bytes | None] | None = None) -> dict[str, Any]:
+                result: Callable[[str], bytes | None]) -> dict[str, Any]:
     """Load the arguments, with each result `Packed`. A job that did not complete or has no result gives None.
 
     Args:
         inputs: The inputs by argument name.
         results: Returns a step's results by index.
-        result: Returns one job's result by id. By default it is taken from its step's results.
+        result: Returns one job's result by id.
 
     Raises:
         ResultLost: A result could not be stored. Its job's event has the reason.
         CodecError: A result or its path can't be read.
     """
-    of_step, of_job = cache(results), result and cache(result)
+    of_step, of_job = cache(results), cache(result)
 
     def value(source: Source) -> Any:
         position = source.position if source.many else SINGLE
-        if of_job is not None and position is not None:
+        if position is not None:
             return _result(of_job(id_in_step(source.step_id, position)), packed_in)
         return value_of(source, of_step(source.step_id), packed_in)
 

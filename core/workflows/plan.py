@@ -123,6 +123,10 @@ class FlowPlan:
             self._named = {step.name: step for step in self.steps}
         return self._named.get(name)
 
+    def job_ids(self, flow: str, *states: At) -> list[str]:
+        """Return the ids of the jobs in these states."""
+        return [step.job_id(flow, position) for step in self.steps for position in step.positions(*states)]
+
     def locate(self, job_id: str) -> tuple[StepPlan, int] | None:
         """Return the step and index for a job id, or None if the plan has no such job."""
         _, _, rest = job_id.partition(MEMBER)

@@ -167,9 +167,7 @@ def all_to_check(found: FlowChanges) -> list[str]:
 
 def to_check(row: FlowRow) -> list[str]:
     """Return the jobs whose states reveal a missed change: the workflow's own, and those that have begun."""
-    plan = plan_of(row)
-    return [row.flow, *(step.job_id(row.flow, position) for step in plan.steps
-                        for position in step.positions(At.OPEN, At.STOPS, At.FAILED))]
+    return [row.flow, *plan_of(row).job_ids(row.flow, At.OPEN, At.STOPS, At.FAILED)]
 
 
 def _apply_change(plan: FlowPlan, change: JobChange) -> None:

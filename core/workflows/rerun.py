@@ -96,11 +96,6 @@ def remembering(store: JobStore, job_ids: Sequence[str]) -> list[str]:
             for entry in store.read_entries([ByIds(STEP, part)]).entries[0]]
 
 
-def names_of(store: JobStore, job_id: str) -> list[str]:
-    """Return the names of all of a job's recorded steps. Raises CodecError."""
-    return list(load_history(store, job_id))
-
-
 def has_added(names: Iterable[str]) -> bool:
     """Return True if these step names show that the job added to its workflow. A rerun would add the same again."""
     return any(name.startswith(ADDED) for name in names)
@@ -111,7 +106,7 @@ def fit_for_rerun(store: JobStore, job_ids: Sequence[str]) -> dict[str, bool]:
     fit = ended(store, job_ids)
     for job_id in remembering(store, sorted(fit)):
         try:
-            if has_added(names_of(store, job_id)):
+            if has_added(load_history(store, job_id)):
                 fit.remove(job_id)
         except CodecError:
             fit.remove(job_id)

@@ -72,4 +72,4 @@ def _drop(row: FlowRow, root: JobRecord, feed: Sequence[JobChange]) -> Change:
 
 
 def _unfinished(row: FlowRow) -> set[str]:
-    return {step.job_id(row.flow, index) for step in plan_of(row).steps for index in step.positions(At.WAITS, At.OPEN)}
+    return set(plan_of(row).job_ids(row.flow, At.WAITS, At.OPEN))

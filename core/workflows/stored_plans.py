@@ -19,7 +19,7 @@ from callboard.core.records import FlowChanges, FlowEnd, FlowReceipt, FlowRow, J
 from callboard.core.records.workflows import AGAIN_S
 from callboard.core.storage.change_feed import flows_in
 from callboard.core.storage.ids import MEMBER, step_of
-from callboard.core.storage.job_states import StateReader
+from callboard.core.storage.job_states import StateReader, in_parts
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -38,7 +38,6 @@ CHECKS_MAX: Final = 10
 CALLS_MAX: Final = 200
 NEW_MANY: Final = 50
 """The number of new workflows whose read takes so long that the change feed is read again."""
-_RECORDS_MAX: Final = 1_000
 _ENDS: Final = {FlowEnd.CONCLUDE: Event.CONCLUDE, FlowEnd.GIVE_UP: Event.GIVE_UP, FlowEnd.REOPEN: Event.REOPEN,
                 FlowEnd.RESUME: Event.RESUME}
 
@@ -148,8 +147,7 @@ def _rows(store: FlowStore, flows: Sequence[str], known: Sequence[KvEntry] = ())
 
 
 def _records(store: FlowStore, job_ids: Sequence[str]) -> dict[str, JobRecord]:
-    return {record.id: record for start in range(0, len(job_ids), _RECORDS_MAX)
-            for record in store.records(job_ids[start : start + _RECORDS_MAX])}
+    return {record.id: record for part in in_parts(job_ids) for record in store.records(part)}
 
 
 def _change(move: FlowMove, found: Mapping[str, JobRecord]) -> Change:

@@ -111,7 +111,8 @@ def test_a_lost_answer_saves_once_and_a_saved_job_is_not_compensated(days, monke
 def test_states_are_listed_in_pages_and_a_cleared_one_is_gone(days):
     keys = [f"account:{number}" for number in range(120)]
     days.rig.store.apply_changes(
-        [Change([state._put(key, state.encode_state(key, {"sum": 1})) for key in (*keys, "sum")])])
+        [Change(state._puts(state.Loaded(key, b"", 0, None), state.encode_state(key, {"sum": 1})))
+         for key in (*keys, "sum")])
     THEN.append(lambda job: job.state.clear())
     days.queue.push(add.bind(5))
     days.work()

@@ -245,4 +245,4 @@ def test_invalid_shape_is_refused_by_name(build, message):
 ])
 def test_inputs_that_are_none_of_ours_are_refused(found):
     with pytest.raises(CodecError):
-        read_inputs(inputs_of({"x": found}), lambda _: {})
+        read_inputs(inputs_of({"x": found}), lambda _: {}, lambda _: None)
