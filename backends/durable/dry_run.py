@@ -41,7 +41,7 @@ class _PastWaits(JobWaits):
         return rank if rank and rank[0] <= self._until_ms and is_stored else None
 
     def announce(self, waits: Sequence[Wait], more: Sequence[Awaited] = ()) -> None:
-        """Register no wake-up, and only note the name."""
+        """Register no wake-up, and only record the name."""
         del more
         self.held_at = waits[0].name
 

@@ -1,6 +1,6 @@
 """A step's exception as plain data. `step_failures.py` rebuilds it.
 
-An object is `["object", class name, fields, about]`. Version 1.0 reads the first three, whatever the tag.
+An object is `["object", class name, fields, facts]`. Version 1.0 reads the first three, whatever the tag.
 """
 
 from __future__ import annotations
@@ -144,17 +144,17 @@ class _Encoder:
     def _object(self, value: Any, depth: float) -> list[Any]:
         kind, found, secrets = value.__class__, fields_of(value), self._secrets
         fields = self._fields({name: part for name, part in found.items() if not name.startswith("_")}, depth)
-        about = _opaque(value)[3] | {"hidden": [name for name in found if name not in fields]}
-        if is_record(kind) and not about["hidden"]:
-            about["record"] = sorted(value.model_fields_set) if is_model(kind) else []
+        facts = _opaque(value)[3] | {"hidden": [name for name in found if name not in fields]}
+        if is_record(kind) and not facts["hidden"]:
+            facts["record"] = sorted(value.model_fields_set) if is_model(kind) else []
         elif self._secrets == secrets:
             for form in (str, repr):
                 with suppress(Exception):  # user code; the placeholder reports a missing text
                     if len(text := form(value)) <= TEXT_MAX and not _SECRET_IN_TEXT.search(text):
-                        about[form.__name__] = storable(text)
+                        facts[form.__name__] = storable(text)
         if is_record(kind):
-            about["constant"] = self._constant_name(value)
-        return ["object", kind.__name__, fields, about]
+            facts["constant"] = self._constant_name(value)
+        return ["object", kind.__name__, fields, facts]
 
     def _constant_name(self, value: object) -> str:
         """Return the name under which a module or class near the error has this very object, for `is`."""
@@ -184,8 +184,8 @@ def _opaque(value: object) -> list[Any]:
     kind = type(value)
     if issubclass(kind, NotStored):
         return ["object", kind.__name__, {}, {}]
-    about: dict[str, Any] = {"classes": [name_of(base) for base in kind.__mro__]}
+    facts: dict[str, Any] = {"classes": [name_of(base) for base in kind.__mro__]}
     # Other objects may compute their truth, as a query does.
     if kind.__module__ == "builtins" or not (hasattr(kind, "__bool__") or hasattr(kind, "__len__")):
-        about["bool"] = bool(value)
-    return ["object", kind.__name__, {}, about]
+        facts["bool"] = bool(value)
+    return ["object", kind.__name__, {}, facts]

@@ -120,14 +120,14 @@ def record_of(kind: Any, fields: Mapping[str, Any], given: set[str]) -> object:
 class NotStored:
     """A placeholder with an object's public fields, class and text. Any other use fails the job."""
 
-    _about: Mapping[str, Any]
+    _facts: Mapping[str, Any]
     _losses: Losses
 
     def _refuse(self, *_args: object, **_kwargs: object) -> NoReturn:
         self._losses.refuse(f"its {type(self).__name__} has only plain fields")
 
     def _class(self) -> type:
-        for name in self._about.get("classes", ()):
+        for name in self._facts.get("classes", ()):
             if found := classes_named(name):
                 kind: type = found[0] if len(found) == 1 else self._refuse()
                 return kind
@@ -135,20 +135,20 @@ class NotStored:
         return type(self)
 
     def __getattr__(self, name: str) -> Any:
-        if name.startswith("__") or (name.startswith("_") and name not in self._about.get("hidden", ())):
+        if name.startswith("__") or (name.startswith("_") and name not in self._facts.get("hidden", ())):
             raise AttributeError(name)
-        if name not in self._about.get("hidden", [name]) and name_of(kind := self._class()) == self._about[
+        if name not in self._facts.get("hidden", [name]) and name_of(kind := self._class()) == self._facts[
                 "classes"][0] and not (hasattr(kind, name) or hasattr(kind, "__getattr__")):
             raise AttributeError(name)
         return self._refuse()
 
     def __bool__(self) -> bool:
-        return bool(self._about["bool"]) if "bool" in self._about else self._refuse()
+        return bool(self._facts["bool"]) if "bool" in self._facts else self._refuse()
 
     def _text(self, form: str) -> str:
-        if form not in self._about:
+        if form not in self._facts:
             self._losses.warn(f"the text of its {type(self).__name__} is missing")
-        return str(self._about.get(form, f"<{type(self).__name__}>"))
+        return str(self._facts.get(form, f"<{type(self).__name__}>"))
 
     def __repr__(self) -> str:
         return self._text("repr")
@@ -157,11 +157,11 @@ class NotStored:
         return self._text("str")
 
 
-def placeholder(name: str, fields: Mapping[str, Any], about: Mapping[str, Any], losses: Losses) -> object:
+def placeholder(name: str, fields: Mapping[str, Any], facts: Mapping[str, Any], losses: Losses) -> object:
     """Return a `NotStored` that `isinstance` and `match` take for the object."""
     methods = vars(NotStored)
     kind = type(name, (NotStored,), {
-        REBUILT: True, "_about": about, "_losses": losses, "__class__": property(methods["_class"]),
+        REBUILT: True, "_facts": facts, "_losses": losses, "__class__": property(methods["_class"]),
         **{f"__{special}__": methods["_refuse"] for special in _REFUSED}})
     made = kind()
     vars(made).update({field: value for field, value in fields.items() if not field.startswith("_")})

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 COUNT_MAX: Final = 1_000
 _READ_AHEAD: Final = 32
-_LIVELY_MS: Final = 1_000
+_ACTIVE_MS: Final = 1_000
 _SPARE_NS: Final = NS // 2
 _POLL_S: Final = 0.1
 _BATCH_POLL_S: Final = 0.02
@@ -47,7 +47,7 @@ class RunInbox:
     Attributes:
         current: The last take that had no stored outcome.
         last_taken: The name of the last take that got its outcome in this run.
-        is_lively: True if that one got its messages within `_LIVELY_MS`.
+        is_active: True if that one got its messages within `_ACTIVE_MS`.
         is_caught_up: True if the last read had to wait for them and got all, so that another would find nothing yet.
     """
 
@@ -58,7 +58,7 @@ class RunInbox:
         self.messages: Sequence[KvEntry] = ()
         self.current: Take | None = None
         self.last_taken = ""
-        self.continues = self.is_lively = self.is_caught_up = False
+        self.continues = self.is_active = self.is_caught_up = False
         self._spare_until_ns = 0
         self._record: JobRecord | None = None
 
@@ -186,10 +186,10 @@ class Take(Checkpoint):
     def wait_in_slot(self) -> None:
         """Listen for a moment: in a conversation, a sleep and a replay would take longer than the reply."""
         stop, inbox = node_signal(), self._inbox
-        if stop is None or not inbox.is_lively or self._ends_run or not _listeners.acquire(blocking=False):
+        if stop is None or not inbox.is_active or self._ends_run or not _listeners.acquire(blocking=False):
             return
         try:
-            wait_ms, posted, has_waited = min(_LIVELY_MS, 1000 * self.state.left_s() / 4), threading.Event(), False
+            wait_ms, posted, has_waited = min(_ACTIVE_MS, 1000 * self.state.left_s() / 4), threading.Event(), False
             until_ms = min(self.begun.since_ms + wait_ms, self.begun.until_ms or math.inf)
             with closing(store_of_jobs().listen(inbox.stored.topic, posted.set)):
                 while (left_ms := until_ms - inbox.read(self._count)) > 0 and not self._is_complete:
@@ -228,7 +228,7 @@ class Take(Checkpoint):
                 self.history.missed.put(self.name, b"" if messages else b"+")
                 self.history.add(self.name, data, *(Drop(MAIL, one.id) for one in messages), timed=True)
                 inbox.messages, self._taken = rest, messages
-            inbox.is_lively = bool(messages) and posted_ms(messages[-1]) - self.begun.since_ms < _LIVELY_MS
+            inbox.is_active = bool(messages) and posted_ms(messages[-1]) - self.begun.since_ms < _ACTIVE_MS
         super().take(seen)
 
     def cancel(self) -> None:

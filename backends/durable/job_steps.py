@@ -134,7 +134,7 @@ class JobSteps(RunState):
                         await step.cancellable(self._run_in_turns(step, scheduler))
                 return step.result()
 
-        values = passed_values(function, args, kwargs)  # now, while the caller's frame is at hand
+        values = passed_values(function, args, kwargs)  # now, while the caller's frame exists
         return self._unawaited.add(astep, f"astep({name!r})", astep())
 
     async def _run_in_turns(self, step: StepCall, scheduler: Scheduler) -> None:
@@ -545,7 +545,7 @@ class JobSteps(RunState):
         self._forget_causes(error)
         with suppress(Exception):  # the job's own error is reported, and `undone` names what is not stored
             if not _at_limit(error):
-                self._let_threads_end()
+                self._join_threads()
                 self.with_retries(self._write_last)
         if self._is_dirty:
             last = threading.Thread(target=self._write_if_possible, daemon=True)
@@ -560,7 +560,7 @@ class JobSteps(RunState):
             await self._scheduler().close(finish_steps=not _at_limit(error))
             if not _at_limit(error):
                 if self.threads:
-                    await asyncio.to_thread(self._let_threads_end)
+                    await asyncio.to_thread(self._join_threads)
                 await self.with_retries_async(self._write_last)
         if self._is_dirty:
             await asyncio.wait([asyncio.ensure_future(asyncio.to_thread(self._write_if_possible))], timeout=_LAST_S)
@@ -597,7 +597,7 @@ class JobSteps(RunState):
         if self.history.is_saga and self.sleeping is None:
             self.history.notify_leader(returned=False)
 
-    def _let_threads_end(self) -> None:
+    def _join_threads(self) -> None:
         with self.changed:
             self.changed.wait_for(lambda: not self.threads, max(0.0, self.left_s()))
 

@@ -57,12 +57,12 @@ class JobWaits:
 
     def block(self, wait: Wait) -> None:
         """Return if the wait is over, else raise Asleep."""
-        ask = self._state.with_retries
+        with_retries = self._state.with_retries
         with self._lock:
-            ask(partial(self.prepare, [wait]))
+            with_retries(partial(self.prepare, [wait]))
             for action in (wait.wait_in_slot, partial(self.announce, [wait])):
                 if self.rank(wait) is None and self._state.sleeping is None:
-                    ask(action)
+                    with_retries(action)
             if self.rank(wait) is None:
                 raise self.fall_asleep(wait.awaited()).leave()
 

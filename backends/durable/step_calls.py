@@ -434,7 +434,7 @@ class StepCall(Checkpoint):
         self._record_failure(error_record(CANCELLED, _STOPPED) if stop is None else self._described(stop))
 
     def _ignore_changed_arguments(self) -> None:
-        """Note the arguments that this step or an earlier one has changed: a replay skips those changes."""
+        """Record the arguments that this step or an earlier one has changed: a replay skips those changes."""
         call, changed = self.call, self.state.changed_by_steps
         before = call.checksums or {}
         for name in before:

@@ -141,18 +141,18 @@ class _Decoder:
             self.lost = f"its {first.partition(':')[2]} is missing"
         return placeholder(first, {}, {}, self)
 
-    def _object(self, name: str, fields: Mapping[str, Any], about: Mapping[str, Any]) -> object:
-        kinds = classes_named(about["classes"][0]) if "constant" in about else []
+    def _object(self, name: str, fields: Mapping[str, Any], facts: Mapping[str, Any]) -> object:
+        kinds = classes_named(facts["classes"][0]) if "constant" in facts else []
         if len(kinds) == 1 and is_record(kinds[0]) and not any(field.startswith("_") for field in fields):
-            constant = lookup(about["constant"])
+            constant = lookup(facts["constant"])
             with suppress(Exception):  # a field is a placeholder
                 if type(constant) is kinds[0] and all(fields_of(constant)[key] == fields[key] for key in fields):
                     return constant
             if kinds[0] is object:
                 self.lost = "the identity of its object is missing"
             with suppress(Exception):  # it has private fields, or new code has changed its class
-                return record_of(kinds[0], fields, set(about["record"]))
-        return placeholder(name, fields, about, self)
+                return record_of(kinds[0], fields, set(facts["record"]))
+        return placeholder(name, fields, facts, self)
 
     def error(self, plain: Any) -> Exception:
         names, text, args, fields, cause, *rest = plain

@@ -223,7 +223,7 @@ class StepHistory(History):
         return self.is_saga or self.has_predecessor
 
     def _entries(self, store: JobStore) -> Sequence[Sequence[KvEntry]]:
-        """Return the job's pages, waits, saga, other data and first events, and note the store's time."""
+        """Return the job's pages, waits, saga, other data and first events, and record the store's time."""
         job_id = self._job_id
         asks: list[Ask] = [InList(STEP, job_id), ByIds(AWAITS, [job_id]), ByIds(SAGA, [job_id]),
                            ByIds(DATA, [undone_id(job_id), stream_id(job_id)]),

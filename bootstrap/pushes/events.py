@@ -32,9 +32,9 @@ if TYPE_CHECKING:
 def send(store: JobStore, job_id: str, name: str, value: object, connection: object,
          reach: Reach = Reach.SHARED, *, reply: Reply = NO_REPLY) -> bool:
     """See `Queue.send`."""
-    if connection is None and not is_member(job_id) and _woke(store, job_id, name, value, reply):
+    if connection is None and not is_member(job_id) and _send_and_wake(store, job_id, name, value, reply):
         return True
-    job = _one_of(store, flow_of(job_id))
+    job = _job_of_mailbox(store, flow_of(job_id))
     if job is not None and job.list_name == debounce.WAIT_LIST:  # leaders drop the events of a job that has no row
         left_ms = job.due_ms - store.store_now_ms()
         due = f"in {span(left_ms)}" if left_ms > 0 else "now, and waits for a leader to enqueue it"
@@ -74,7 +74,7 @@ def may_have_asked(store: JobStore, job_id: str, name: str) -> bool:
     return name in history.waits("event").names() or bool(history.waits("first").names())
 
 
-def _woke(store: JobStore, job_id: str, name: str, value: object, reply: Reply) -> bool:
+def _send_and_wake(store: JobStore, job_id: str, name: str, value: object, reply: Reply) -> bool:
     """Send the event and wake a sleeping job in one write, which saves the leader a round. False: not sent.
 
     Its entries tell whether it holds keys, and whether this process has its payload key. The job is read only if it
@@ -98,7 +98,7 @@ def _woke(store: JobStore, job_id: str, name: str, value: object, reply: Reply) 
     return store.apply_changes([change._replace(moves=due.moves, feed_items=due.feed_items)], durable=True).done[0]
 
 
-def _one_of(store: JobStore, mailbox_id: str) -> JobRecord | None:
+def _job_of_mailbox(store: JobStore, mailbox_id: str) -> JobRecord | None:
     """Return the job or, for a workflow, one of its unfinished jobs: the root job is never encrypted."""
     try:
         job = debounce.find_job(store, mailbox_id)

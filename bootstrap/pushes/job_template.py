@@ -45,26 +45,26 @@ def new_job_id() -> str:
     digits = os.urandom(_RANDOM_BYTES).hex()
     while digits[0] == COUNTS:
         digits = os.urandom(_RANDOM_BYTES).hex()
-    return _moment() + digits
+    return _timestamp_hex() + digits
 
 
 def new_job_ids(count: int) -> list[str]:
     """Return `count` ids with one timestamp, sorted: appending to an index halves the database's work."""
-    moment, step = _moment(), 2 * _RANDOM_BYTES
+    timestamp, step = _timestamp_hex(), 2 * _RANDOM_BYTES
     ids: list[str] = []
     while len(ids) < count:
         digits = os.urandom(_RANDOM_BYTES * (count - len(ids))).hex()
-        ids += [moment + digits[at : at + step] for at in range(0, len(digits), step) if digits[at] != COUNTS]
+        ids += [timestamp + digits[at : at + step] for at in range(0, len(digits), step) if digits[at] != COUNTS]
     return sorted(ids)
 
 
 def new_batch_ids(count: int) -> list[str]:
     """Return the sorted first ids of `count` job batches, each with its own 60 random bits."""
-    moment = _moment()
-    return sorted([f"{moment}{COUNTS}{os.urandom(_HEAD_BYTES).hex()[1:]}0000" for _ in range(count)])
+    timestamp = _timestamp_hex()
+    return sorted([f"{timestamp}{COUNTS}{os.urandom(_HEAD_BYTES).hex()[1:]}0000" for _ in range(count)])
 
 
-def _moment() -> str:
+def _timestamp_hex() -> str:
     return (time.time_ns() // 1_000_000).to_bytes(6).hex()  # twice as fast as a format string
 
 

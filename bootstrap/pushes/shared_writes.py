@@ -1,7 +1,7 @@
 """Group commit for a program's pushes: among many, those that arrive during a write go into the next one.
 
 A caller only ever writes its own job, and background threads write the groups. A push that a group has not stored is
-handed back, and its caller writes it alone.
+written by its caller alone.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ def _write_new(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
 
 @dataclass(slots=True, eq=False, repr=False)
 class QueuedPush:
-    """A push that waits for the next write. If it is woken without a receipt or an error, it is handed back."""
+    """A push that waits for the next write. If it is woken without a receipt or an error, its caller writes it."""
 
     store: JobStore
     prepare: Callable[[], NewJob]

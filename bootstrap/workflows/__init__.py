@@ -64,7 +64,7 @@ class Workflow:
         self._steps: dict[str, AddedStep] = {}
         self._taken: set[str] = set()  # steps whose results others use: stored even with result_ttl=0
         self._groups: dict[str, tuple[str, ...]] = {}  # the steps of each nested workflow; the last has the result
-        self._hollow: set[str] = set()  # empty nested workflows: their names resolve to their dependencies
+        self._empty: set[str] = set()  # empty nested workflows: their names resolve to their dependencies
         self._earlier: dict[str, tuple[AddedStep, ...]] = {}  # see `following`
 
     def add(self, name: str, jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob | Workflow], *,
@@ -95,7 +95,7 @@ class Workflow:
             if options.get(one) is not None:
                 raise InvalidArgument(f"a step takes no {one}=; the workflow does: queue.push(flow, {one}=...)"
                                       if OPTIONS[one].kind != "instant" else f"a step takes no {one}=; use delay=")
-        many, given = _several(jobs)
+        many, given = _as_list(jobs)
         like = AddedStep(name, (), self._named(after), options, many, always, may_fail=may_fail_of(may_fail))
         if isinstance(jobs, Workflow):
             self._add_flow(like, jobs)
@@ -143,7 +143,7 @@ class Workflow:
                               after=tuple(names[one] for one in step.after) or like.after,
                               options={**like.options, **step.options}))
         self._taken.update(names[one] for one in other._taken)
-        self._hollow.update((names[one] for one in other._hollow), () if other._steps else (like.name,))
+        self._empty.update((names[one] for one in other._empty), () if other._steps else (like.name,))
         for group, steps in other._groups.items():
             self._groups[names[group]] = tuple(names[one] for one in steps) or like.after
         self._groups[like.name] = tuple(names[one] for one in other._steps) or like.after
@@ -177,8 +177,8 @@ class Workflow:
             name: The name of the step that will be added.
         """
         flow = Workflow(self.name)
-        own = {one: tuple(replace(step, jobs=()) for step in self._behind(one))
-               for one in (*self._steps, *self._groups) if one not in self._hollow}
+        own = {one: tuple(replace(step, jobs=()) for step in self._resolve(one))
+               for one in (*self._steps, *self._groups) if one not in self._empty}
         flow._earlier = {one: steps for one, steps in {**self._earlier, **own}.items() if one != name}
         return flow
 
@@ -189,7 +189,7 @@ class Workflow:
             raise InvalidArgument("result() is what the step before returns, and there is none: name a step")
         return found
 
-    def _behind(self, name: str) -> Sequence[AddedStep]:
+    def _resolve(self, name: str) -> Sequence[AddedStep]:
         """Resolve a name to its steps."""
         if self.has(name):
             return [step for one in self._groups.get(name, (name,))
@@ -205,14 +205,14 @@ class Workflow:
             earlier = (step.name for some in self._earlier.values() for step in some)
             return tuple(dict.fromkeys([*earlier, *self._steps]))
         given = [names] if isinstance(names, str) else several(names, "after")
-        return tuple(dict.fromkeys(step.name for name in given for step in self._behind(name)))
+        return tuple(dict.fromkeys(step.name for name in given for step in self._resolve(name)))
 
     def _source(self, name: str) -> AddedStep:
         """Resolve a name to the step that provides its result."""
-        if name in self._hollow:
+        if name in self._empty:
             raise InvalidArgument(f"{name!r} is a workflow without steps, and has no result; an empty list of jobs "
                                   "has one, the empty list")
-        steps = self._behind(name or self._last())
+        steps = self._resolve(name or self._last())
         return next((step for step in reversed(steps) if not step.always), steps[-1])
 
     # For the push
@@ -245,7 +245,7 @@ class Workflow:
         return [push.root(flow_id, self.name), *push.jobs(flow_id, self._taken, self._source)]
 
 
-def _several(jobs: object) -> tuple[bool, list[Any]]:
+def _as_list(jobs: object) -> tuple[bool, list[Any]]:
     """Return whether `jobs` is a collection, and the jobs as a list. `bound_job` validates them later."""
     if isinstance(jobs, Iterable) and not isinstance(jobs, (Job, BoundJob)):
         return True, list(as_yielded(jobs))  # pyright: ignore[reportUnknownArgumentType]  # items of any type
@@ -306,7 +306,7 @@ def chain(*jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob | Workflow]
     """
     flow = Workflow("chain")
     before = ""
-    for one in _several(jobs[0])[1] if len(jobs) == 1 else jobs:
+    for one in _as_list(jobs[0])[1] if len(jobs) == 1 else jobs:
         name = _free_name(flow, one)
         flow.add(name, one, after=before or ())
         before = name

@@ -116,7 +116,7 @@ class FlowPush:
             if template is None:
                 template = templates[id(definition)] = template_of(
                     definition, given if own_keys or not keys else {**given, "limit": keys}, self._queue)
-            plain, inputs = _apart(job, source_of)
+            plain, inputs = _split_inputs(job, source_of)
             new = template.job("", template.body(plain, packer, {INPUTS: pack_inputs(inputs)} if inputs else {}))
             if new.unique is not None:
                 raise InvalidArgument(f"job {definition.name!r} is unique by its own settings, and no job of a workflow"
@@ -131,7 +131,7 @@ def _with_keys(job: NewJob, limit: Mapping[str, int | str]) -> NewJob:
                                                          costs=merge_costs([*spec.costs, *limit.items()]))))
 
 
-def _apart(job: BoundJob, source_of: Callable[[StepResult], Source]) -> tuple[BoundJob, dict[str, Input]]:
+def _split_inputs(job: BoundJob, source_of: Callable[[StepResult], Source]) -> tuple[BoundJob, dict[str, Input]]:
     """Split a job into one with its plain arguments, and the inputs that come from other steps."""
     inputs: dict[str, Input] = {}
     for name, value in job.arguments.items():

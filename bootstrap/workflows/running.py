@@ -24,13 +24,13 @@ from callboard.core.storage import tags
 from callboard.core.storage.ids import MEMBER, flow_of, step_of
 from callboard.core.storage.job_states import in_parts
 from callboard.core.workflows.additions import (
-    MARK_BYTES,
-    check_more,
+    DIGEST_BYTES,
+    check_extension,
     check_room,
-    marks_in,
-    marks_of,
-    name_of_more,
-    not_yet,
+    digests_in,
+    digests_of,
+    extension_name,
+    not_yet_added,
 )
 from callboard.core.workflows.plan import FlowPlan, StepPlan
 from callboard.core.workflows.progress import first_plan, pack_addition, plan_of
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import NewJob
 
-_ALONE: Final = b"\0"
+_SINGLE: Final = b"\0"
 """The marker stored for an added step that is not a list of jobs."""
 
 
@@ -65,13 +65,13 @@ class RunningWorkflow:
         self._store = store
         self._context = context
         self._additions = additions
-        self._by = step_of(context.job_id)[0].partition(MEMBER)[2]
+        self._own_step = step_of(context.job_id)[0].partition(MEMBER)[2]
         self._lock = threading.Lock()
-        self._before: dict[str, Counter[bytes]] = {}  # marks of jobs that earlier attempts added and this one has not
-        self._alone: set[str] = set()
+        self._before: dict[str, Counter[bytes]] = {}  # digests of the jobs that only earlier attempts have added
+        self._singles: set[str] = set()
         self._added = Workflow()
-        self._unsure = False  # the store was unavailable during an addition
-        self._unheard: list[StepPlan] = []  # added here, perhaps not yet seen by the leader
+        self._is_outcome_unknown = False  # the store was unavailable during an addition
+        self._new_steps: list[StepPlan] = []  # added here, perhaps not yet seen by the leader
 
     def add(self, name: str, jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob | Workflow],
             **options: Any) -> None:
@@ -93,16 +93,16 @@ class RunningWorkflow:
         """
         with self._lock:
             flow = self._added.following(name).add(name, jobs, **options)
-            _, *new = flow.jobs(self.id, self._context.queue, self._of_all)
+            _, *new = flow.jobs(self.id, self._context.queue, self._inherited_options)
             new = [replace(job, delay_s=0.0, waits=True, result_ttl_s=job.result_ttl_s or RESULT_TTL_S) for job in new]
             steps = flow.plan(waits=True)
             own = {step.name for step in steps}
-            steps = [step if own.issuperset(step.after) else replace(step, after=(*step.after, self._by))
+            steps = [step if own.issuperset(step.after) else replace(step, after=(*step.after, self._own_step))
                      for step in steps]
             if own == {name} and steps[0].many:
                 self._add_list(name, steps[0], new)
             elif steps:
-                self._add_alone(name, steps, new)
+                self._add_single(name, steps, new)
             self._added = flow
 
     @cached_property
@@ -112,15 +112,15 @@ class RunningWorkflow:
         return b"" if job is None else job.body
 
     @cached_property
-    def _of_all(self) -> dict[str, Any]:
+    def _inherited_options(self) -> dict[str, Any]:
         """The options of the workflow's push that added jobs inherit."""
         options = read_body(self._body).options if self._body else {}
         return {name: limit_option(options[name], options.get("costs")) if name == "limit" else options[name]
                 for name in ("tenant", "limit") if name in options}
 
-    def _add_alone(self, name: str, steps: Sequence[StepPlan], jobs: Sequence[NewJob]) -> None:
+    def _add_single(self, name: str, steps: Sequence[StepPlan], jobs: Sequence[NewJob]) -> None:
         """Add one job or workflow. A retry recognises it by its name alone."""
-        if name in self._alone:
+        if name in self._singles:
             raise PermanentError(f"step {name!r} is added twice in this run: give each a name of its own, or add() a "
                                  "list of jobs")
         if self._additions.added(name) is None:
@@ -131,32 +131,32 @@ class RunningWorkflow:
             if not is_new and len(self._known(jobs)) < len(jobs):
                 raise InvalidArgument(f"the workflow has a step {name!r} already: give this one another name; to a "
                                       "step with a list of jobs a running job can add() a list of single jobs")
-            self._additions.record_added(name, _ALONE)
-        self._alone.add(name)
+            self._additions.record_added(name, _SINGLE)
+        self._singles.add(name)
 
     def _add_list(self, name: str, step: StepPlan, jobs: Sequence[NewJob]) -> None:
         """Add those jobs of a list that no earlier attempt has added."""
         recorded = self._additions.added(name)
-        if recorded == _ALONE:
+        if recorded == _SINGLE:
             raise PermanentError(f"step {name!r} was added without a list, and gets none: give this one another name")
-        new = not_yet(jobs, self._before.setdefault(name, marks_in(recorded or b"")))
+        new = not_yet_added(jobs, self._before.setdefault(name, digests_in(recorded or b"")))
         if recorded is None or new:
             plan = self._plan()
             check_room(plan, 1, len(new))
             if recorded is None and plan.step(name) is None and self._push([step], new):
-                return self._additions.record_added(name, marks_of(new))
+                return self._additions.record_added(name, digests_of(new))
             known = self._known(new) if recorded is None else []
-            recorded, new = (recorded or b"") + marks_of(known), [job for job in new if job not in known]
+            recorded, new = (recorded or b"") + digests_of(known), [job for job in new if job not in known]
             if new:
                 if plan.step(name) is not None:
-                    check_more(plan, self._first_plan(), self._by, name)
-                self._push_more(name, step, len(recorded), new)
-            self._additions.record_added(name, recorded + marks_of(new))
+                    check_extension(plan, self._first_plan(), self._own_step, name)
+                self._push_extension(name, step, len(recorded), new)
+            self._additions.record_added(name, recorded + digests_of(new))
         return None
 
-    def _push_more(self, name: str, step: StepPlan, before: int, jobs: Sequence[NewJob]) -> None:
+    def _push_extension(self, name: str, step: StepPlan, before: int, jobs: Sequence[NewJob]) -> None:
         """Extend a step under a name unique to this job, so that an id conflict means they are already added."""
-        more = replace(step, name=name_of_more(name, self._context.job_id, before // MARK_BYTES, jobs),
+        more = replace(step, name=extension_name(name, self._context.job_id, before // DIGEST_BYTES, jobs),
                        jobs=step.jobs[: len(jobs)])
         self._push([more], [replace(job, id=more.job_id(self.id, position)) for position, job in enumerate(jobs)])
 
@@ -168,7 +168,7 @@ class RunningWorkflow:
                 tags.index(self._store, jobs)
                 return self._store.add_steps(*run, jobs, data, fresh=True)
             except StoreUnavailable:
-                self._unsure = True
+                self._is_outcome_unknown = True
                 raise
 
         run, data = (self._context.job_id, self._context.token), pack_addition(steps)
@@ -181,12 +181,12 @@ class RunningWorkflow:
             return self._push(steps, jobs, is_retry=True)
         if not added:
             raise StaleToken(f"job {self._context.job_id} has been reassigned: step {steps[0].name!r} is not added")
-        self._unheard += steps
+        self._new_steps += steps
         return True
 
     def _known(self, jobs: Sequence[NewJob]) -> list[NewJob]:
         """Return the jobs that were added but not recorded, because of a crash or a lost reply."""
-        if self._context.attempt == 1 and not self._context.losses and not self._unsure:
+        if self._context.attempt == 1 and not self._context.losses and not self._is_outcome_unknown:
             return []
         ids = [job.id for job in jobs]
         found = {row.id: (row.name, row.body) for part in in_parts(ids) for row in self._store.records(part)}
@@ -198,7 +198,7 @@ class RunningWorkflow:
         if row is None:
             raise NotFound(f"workflow {self.id} is gone: it was purged or forgotten, and nothing can be added", self.id)
         plan = plan_of(row)
-        return FlowPlan([*plan.steps, *(step for step in self._unheard if plan.step(step.name) is None)], plan.root)
+        return FlowPlan([*plan.steps, *(step for step in self._new_steps if plan.step(step.name) is None)], plan.root)
 
     def _first_plan(self) -> FlowPlan:
         """Return the plan as it was first pushed."""

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 _DEPTH_MAX: Final = 16
 """The depth to which lists and dicts are searched for result placeholders."""
-_AROUND: Final = (list, tuple, dict, StepResult)
+_SEARCHED: Final = (list, tuple, dict, StepResult)
 _BY_NAME: Final = ('add each as a step of its own, flow.add("a", chain(...)), and take their results as [result("a"), '
                    'result("b")]')
 
@@ -40,10 +40,10 @@ def results_in(value: object, path: Path = ()) -> Iterator[tuple[Path, StepResul
     """Yield each result placeholder in an argument, with its path."""
     if isinstance(value, StepResult):
         yield path, value
-    elif isinstance(value, _AROUND) and len(path) < _DEPTH_MAX:
+    elif isinstance(value, _SEARCHED) and len(path) < _DEPTH_MAX:
         inside: Any = cast("Any", value).items() if isinstance(value, dict) else enumerate(cast("Any", value))
         for key, one in inside:
-            if isinstance(one, _AROUND):
+            if isinstance(one, _SEARCHED):
                 yield from results_in(cast("object", one), (*path, key))
 
 

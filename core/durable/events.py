@@ -4,9 +4,9 @@ Each job and each workflow has a mailbox (`mailbox_id`) under its own id.
 
 | kind | id | list | position | data |
 |---|---|---|---|---|
-| `event` | box and name | box | its arrival time | the fields of `Answer` |
-| `awaits` | job | box; the child's id; its own id, if it only sleeps | its deadline | kind, name, start time |
-| `wakes`: a request to the leader | the event's | | its due time | box, name, number of postponements |
+| `event` | mailbox and name | mailbox | its arrival time | the fields of `Answer` |
+| `awaits` | job | mailbox; the child's id; its own id, if it only sleeps | its deadline | kind, name, start time |
+| `wakes`: a request to the leader | the event's | | its due time | mailbox, name, number of postponements |
 
 A job that waits for several things has further `awaits`, whose ids are the job's and a number.
 """
@@ -331,11 +331,11 @@ def send(store: KvStore, job_id: str, name: str, value: object, connection: obje
     """Send an event; see `Queue.send`. The store must be a `StateReader` and, with a connection, `Joining`."""
     flow, event = flow_of(job_id), new_event(name, value, reply)
     if (state := _state_of(store, flow, connection)) not in LIVE:
-        raise _nobody(flow, name, state)
+        raise _no_recipient(flow, name, state)
     if job_id != flow:
         state = _state_of(store, job_id, connection)
         if state not in LIVE and reach is Reach.EXCLUSIVE:
-            raise _nobody(job_id, name, state)
+            raise _no_recipient(job_id, name, state)
     job_id = flow if state is None else job_id  # the id of a step with several jobs
     has_own_mailbox = job_id != flow and state in LIVE and reach is not Reach.WORKFLOW
     question = read_question(store, job_id, name)
@@ -405,7 +405,7 @@ def send_and_wake(entry: KvEntry, name: str, value: object, now_ms: int, reply: 
             return None
 
 
-def _nobody(mailbox_id: str, name: str, state: JobState | None) -> NotFound:
+def _no_recipient(mailbox_id: str, name: str, state: JobState | None) -> NotFound:
     if state in (None, JobState.FORGOTTEN):
         return NotFound(f"no job has the id {mailbox_id!r}, so nobody gets the event {name!r}: it was never pushed "
                         "here, or was pruned, purged or forgotten", mailbox_id)

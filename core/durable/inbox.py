@@ -39,7 +39,7 @@ READER: Final = "inbox."
 _READER_ID: Final = re.compile(r"inbox\.([0-9a-f]{24})\.[0-9a-f]{16}")
 _OF_KEY: Final = "~"  # no job's id begins with it
 BY_QUEUE: Final = "~ "
-"""The prefix of a queue's list of the keys' inboxes, and of the boxes in it."""
+"""The prefix of a queue's list of the keys' inboxes, and of the ids in it."""
 _JOB_POSITION: Final = NUMBER_MAX >> 1
 _JOB_MAX_BYTES: Final = 2 * FRAME_MAX_BYTES
 _DELAY_MAX_S: Final = 3_600
@@ -130,7 +130,7 @@ def stored_job(entries: Sequence[KvEntry]) -> NewJob:
 
 
 class Inbox:
-    """The `inbox` entries of a inbox id, as they were read.
+    """The `inbox` entries of an inbox id, as they were read.
 
     Attributes:
         posted: The number of messages ever posted, which is the sum of its shards.

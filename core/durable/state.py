@@ -165,9 +165,9 @@ def for_follower(save: StateSave | None, version: int, now_s: float) -> bytes:
     return b""
 
 
-def from_predecessor(key: str, handed: bytes, now_s: float) -> Loaded | None:
+def from_predecessor(key: str, saved: bytes, now_s: float) -> Loaded | None:
     """Return what `load` would for a job's first run, given the result of `for_follower`. None if that is too old."""
-    saved_s, data, version, position, owners = msgspec.msgpack.decode(handed)
+    saved_s, data, version, position, owners = msgspec.msgpack.decode(saved)
     if now_s - saved_s > HANDED_MAX_AGE_S:
         return None
     return Loaded(key, data, version, None, position, owners_in(owners) if owners else None)

@@ -24,11 +24,11 @@ if TYPE_CHECKING:
 
 FIRST_PAUSE_MS: Final = 10
 _DOUBLINGS_MAX: Final = 7
-"""Backoff limit (1.3 s) of a wake-up call for a running job, which may take long to reach its wait."""
+"""Backoff limit (1.3 s) of a wake-up request for a running job, which may take long to reach its wait."""
 
 
 class WakeSnapshot(NamedTuple):
-    """The store's state, read after the wake-up calls.
+    """The store's state, read after the wake-up requests.
 
     Attributes:
         holders: Admitted jobs, which hold their keys.
@@ -40,17 +40,17 @@ class WakeSnapshot(NamedTuple):
 
 
 def calls_for_parents(feed: Iterable[JobChange], concluded: Container[str] = ()) -> list[WakeRequest]:
-    """Return wake-up calls for the parents of the children that have ended, but for the completions in `concluded`."""
+    """Return wake-up requests for the parents of ended children, but for the completions in `concluded`."""
     ended = [one.job_id for one in feed if one.job_id.startswith(CHILD) and one.state not in LIVE
              and not (one.state is JobState.COMPLETED and one.job_id in concluded)]
     return [WakeRequest(mailbox_id, "") for mailbox_id in dict.fromkeys(ended) if not is_member(mailbox_id)]
 
 
-def called(call: WakeRequest, waiting: Iterable[KvEntry]) -> list[KvEntry]:
-    """Return the waiters at the call's mailbox that it is meant for."""
+def called(request: WakeRequest, waiting: Iterable[KvEntry]) -> list[KvEntry]:
+    """Return the waiters at the request's mailbox that it is meant for."""
     def is_meant(entry: KvEntry) -> bool:
         found = awaited_in(entry)
-        return found is not None and (found.stored == (WaitKind.EVENT, call.name) if call.name
+        return found is not None and (found.stored == (WaitKind.EVENT, request.name) if request.name
                                       else found.what is WaitKind.JOB)
 
     return list(filter(is_meant, waiting))
@@ -90,7 +90,7 @@ def wake_up(entry: KvEntry, seen: WakeSnapshot) -> Change | None:
 
 
 def stays(jobs: Sequence[str], refused: Collection[str], seen: WakeSnapshot) -> bool:
-    """Return whether a call must be retried; `refused` lists the jobs that the store did not wake.
+    """Return whether a request must be retried; `refused` lists the jobs that the store did not wake.
 
     A waiting job that has left its wait list is already awake.
     """
@@ -107,17 +107,17 @@ def only_with(change: Change, *others: Change) -> Change:
         unless_feed_of=max(one.unless_feed_of for one in (change, *others)))
 
 
-def after_call(entry: KvEntry | None, call: WakeRequest, seen: WakeSnapshot, wakeups: Sequence[Change], *,
+def after_call(entry: KvEntry | None, request: WakeRequest, seen: WakeSnapshot, wakeups: Sequence[Change], *,
                again: bool) -> list[Change]:
-    """Return the changes that keep a call for later, unless all its `wakeups` apply in the same write.
+    """Return the changes that keep a request for later, unless all its `wakeups` apply in the same write.
 
-    `entry` is None for a call from the change feed. Of two writes to an entry, the last one counts.
+    `entry` is None for a request from the change feed. Of two writes to an entry, the last one counts.
     """
     if entry is None:
-        put = put_call(call)
+        put = put_call(request)
         keep, end = Change([put]), Change([Drop(WAKES, put.id)], [Expect(WAKES, put.id, ABSENT)])
     else:
-        keep, end = settled(entry, call, seen, again=True), settled(entry, call, seen, again=False)
+        keep, end = settled(entry, request, seen, again=True), settled(entry, request, seen, again=False)
     if again:
         return [keep]
     if wakeups:
@@ -125,12 +125,12 @@ def after_call(entry: KvEntry | None, call: WakeRequest, seen: WakeSnapshot, wak
     return [] if entry is None else [end]
 
 
-def settled(entry: KvEntry, call: WakeRequest, seen: WakeSnapshot, *, again: bool) -> Change:
-    """Return the change that ends or postpones a call. Its event is deleted with its job, or now if that is gone."""
+def settled(entry: KvEntry, request: WakeRequest, seen: WakeSnapshot, *, again: bool) -> Change:
+    """Return the change that ends or postpones a request. Its event is deleted with its job, or now if that is gone."""
     same = [Expect(WAKES, entry.id, entry.version)]
-    if seen.states.get(call.mailbox_id, JobState.FORGOTTEN) is JobState.FORGOTTEN and not again:
-        return Change([Drop(WAKES, entry.id), Sweep(EVENT, call.mailbox_id)], same)
+    if seen.states.get(request.mailbox_id, JobState.FORGOTTEN) is JobState.FORGOTTEN and not again:
+        return Change([Drop(WAKES, entry.id), Sweep(EVENT, request.mailbox_id)], same)
     if again:
-        pause_ms = FIRST_PAUSE_MS << min(max(call.tries, 0), _DOUBLINGS_MAX)
-        return Change([put_call(call._replace(tries=call.tries + 1), pause_ms)], same)
-    return Change([Drop(WAKES, entry.id)], same, owner=call.mailbox_id if call.name else "")
+        pause_ms = FIRST_PAUSE_MS << min(max(request.tries, 0), _DOUBLINGS_MAX)
+        return Change([put_call(request._replace(tries=request.tries + 1), pause_ms)], same)
+    return Change([Drop(WAKES, entry.id)], same, owner=request.mailbox_id if request.name else "")

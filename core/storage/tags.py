@@ -1,6 +1,6 @@
 """The index of tags: which jobs have a tag, the newest first.
 
-| kind | id | line | place | data |
+| kind | id | list | position | data |
 |---|---|---|---|---|
 | `tag` | its batch and tag digest | the tag's digest | the negated push time | job ids |
 | `tagged` | a batch: a digest of ids and tags | | the time of the next cleanup check | see `Batch` |

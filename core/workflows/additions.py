@@ -20,13 +20,13 @@ if TYPE_CHECKING:
     from callboard.core.records import NewJob
     from callboard.core.workflows.plan import FlowPlan, StepPlan
 
-MARK_BYTES: Final = 6
-"""The size of the fingerprint stored for each added job."""
+DIGEST_BYTES: Final = 6
+"""The size of the digest stored for each added job."""
 _SPARE: Final = 100
 """Steps kept in reserve, because jobs add steps concurrently and a plan with too many can't be decoded."""
 
 
-def name_of_more(name: str, by: str, before: int, jobs: Sequence[NewJob]) -> str:
+def extension_name(name: str, by: str, before: int, jobs: Sequence[NewJob]) -> str:
     """Return the deterministic name of a step that extends another.
 
     Args:
@@ -38,7 +38,7 @@ def name_of_more(name: str, by: str, before: int, jobs: Sequence[NewJob]) -> str
     Raises:
         InvalidArgument: The name is too long for that.
     """
-    digest = blake2s(b"".join([by.encode(), marks_of(jobs)]), digest_size=4).hexdigest()
+    digest = blake2s(b"".join([by.encode(), digests_of(jobs)]), digest_size=4).hexdigest()
     found = f"{name}{MORE}{before:05}{digest}"
     if len(found) > STEP_NAME_MAX:
         raise InvalidArgument(f"a running job can add jobs to steps whose names have up to "
@@ -70,27 +70,27 @@ def all_results(plan: FlowPlan, name: str, results: Callable[[str], Mapping[int,
     return found
 
 
-def mark_of(job: NewJob) -> bytes:
-    """Return a fingerprint of a job's name and arguments, by which a later attempt recognises it."""
-    return blake2s(job.name.encode() + b"\0" + job.body, digest_size=MARK_BYTES).digest()
+def digest_of(job: NewJob) -> bytes:
+    """Return a digest of a job's name and arguments, by which a later attempt recognises it."""
+    return blake2s(job.name.encode() + b"\0" + job.body, digest_size=DIGEST_BYTES).digest()
 
 
-def marks_of(jobs: Iterable[NewJob]) -> bytes:
-    """Concatenate the jobs' fingerprints."""
-    return b"".join(map(mark_of, jobs))
+def digests_of(jobs: Iterable[NewJob]) -> bytes:
+    """Concatenate the jobs' digests."""
+    return b"".join(map(digest_of, jobs))
 
 
-def marks_in(data: bytes) -> Counter[bytes]:
-    """Count the fingerprints in the output of `marks_of`."""
-    return Counter(data[at : at + MARK_BYTES] for at in range(0, len(data), MARK_BYTES))
+def digests_in(data: bytes) -> Counter[bytes]:
+    """Count the digests in the output of `digests_of`."""
+    return Counter(data[at : at + DIGEST_BYTES] for at in range(0, len(data), DIGEST_BYTES))
 
 
-def not_yet(jobs: Iterable[NewJob], added: Counter[bytes]) -> list[NewJob]:
+def not_yet_added(jobs: Iterable[NewJob], added: Counter[bytes]) -> list[NewJob]:
     """Return the jobs that no earlier attempt added. Each match is deducted from `added`, so duplicates count."""
     new: list[NewJob] = []
     for job in jobs:
-        if added[mark := mark_of(job)] > 0:
-            added[mark] -= 1
+        if added[digest := digest_of(job)] > 0:
+            added[digest] -= 1
         else:
             new.append(job)
     return new
@@ -101,12 +101,12 @@ def check_room(plan: FlowPlan, steps: int, jobs: int) -> None:
     if len(plan.steps) + steps > STEPS_MAX - _SPARE:
         raise InvalidArgument(f"the workflow has {len(plan.steps):,} steps, and running jobs may add to it until it "
                               f"has {STEPS_MAX - _SPARE:,}; each call of add() makes one: give it many jobs at once")
-    if (there := sum(len(step.jobs) for step in plan.steps)) + jobs > JOBS_EVER_MAX:
-        raise InvalidArgument(f"the workflow has {there:,} jobs, and {jobs:,} more don't fit: it may have "
+    if (total := sum(len(step.jobs) for step in plan.steps)) + jobs > JOBS_EVER_MAX:
+        raise InvalidArgument(f"the workflow has {total:,} jobs, and {jobs:,} more don't fit: it may have "
                               f"{JOBS_EVER_MAX:,}; give jobs workflows of their own, by job.run(name, workflow)")
 
 
-def check_more(plan: FlowPlan, first: FlowPlan, by: str, name: str) -> None:
+def check_extension(plan: FlowPlan, first: FlowPlan, by: str, name: str) -> None:
     """Reject an addition to a step if the step's dependencies or dependents would ignore it.
 
     Args:

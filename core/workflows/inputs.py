@@ -5,7 +5,7 @@ They are stored in a job's body (`core/body.py`) under `r`, by argument:
 | | |
 |---|---|
 | `[the step's id, if it has many jobs, how many]` | a source: what that step returned |
-| the same, and a place | what one of its jobs returned |
+| the same, and an index | what one of its jobs returned |
 | `{"of": lists and dicts, packed as a result, "in": [[keys and indexes, source], ...]}` | these, with results in them |
 """
 

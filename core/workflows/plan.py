@@ -146,10 +146,10 @@ class FlowPlan:
 def pack_steps(steps: Sequence[StepPlan]) -> list[list[object]]:
     """Convert steps to plain data. All jobs of a step must be in the same state."""
     return [[step.name, list(step.after), step.always, step.many, step.delay_s, len(step.jobs),
-             step.jobs[0] if step.jobs else 0, *_pack_more(step)] for step in steps]
+             step.jobs[0] if step.jobs else 0, *_pack_optional(step)] for step in steps]
 
 
-def _pack_more(step: StepPlan) -> list[object]:
+def _pack_optional(step: StepPlan) -> list[object]:
     """Return a step's optional fields. They are omitted if unused, so that every version can read most plans."""
     more: list[object] = [step.each, step.may_fail, step.start_s, step.rerun and not step.cancelled_only]
     if step.rerun and step.cancelled_only:  # apart, since version 1.0 would rerun the completed jobs, too
@@ -159,7 +159,7 @@ def _pack_more(step: StepPlan) -> list[object]:
     return more if any(more) else []
 
 
-def _with_more(step: StepPlan, more: Sequence[Any]) -> StepPlan:
+def _with_optional(step: StepPlan, more: Sequence[Any]) -> StepPlan:
     match more:
         case []:
             return step
@@ -189,7 +189,7 @@ def _unpack_step(found: Any) -> StepPlan:
         case [str(name), list(after), bool(always), bool(many), float() | int() as delay_s, int(count), int(at),
               *more] if 0 <= count <= JOBS_EVER_MAX and at in _STATES:
             jobs = bytearray([at]) * count
-            return _with_more(StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), jobs), more)
+            return _with_optional(StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), jobs), more)
         case _:
             raise CodecError("a step of a workflow can't be read")
 
@@ -212,8 +212,8 @@ def _checked(steps: list[StepPlan], before: Sequence[StepPlan] = ()) -> list[Ste
 
 def encode_plan(plan: FlowPlan) -> bytes:
     """Encode a plan."""
-    steps = [[step.name, list(step.after), step.always, step.many, step.delay_s, bytes(step.jobs), *_pack_more(step)]
-             for step in plan.steps]
+    steps = [[step.name, list(step.after), step.always, step.many, step.delay_s, bytes(step.jobs),
+              *_pack_optional(step)] for step in plan.steps]
     return encode([_VERSION, int(plan.root), steps], max_bytes=PLAN_MAX_BYTES, what="a workflow's plan", flat=True)
 
 
@@ -231,7 +231,7 @@ def _decode_step(found: Any) -> StepPlan:
         case [str(name), list(after), bool(always), bool(many), float() | int() as delay_s, bytes(jobs), *more] if (
                 _STATES.issuperset(jobs)):
             step = StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), bytearray(jobs))
-            return _with_more(step, more)
+            return _with_optional(step, more)
         case _:
             raise CodecError("a step of a workflow can't be read")
 

@@ -105,10 +105,10 @@ def move_of(row: FlowRow, feed: Sequence[JobChange], limit: int, *, more: bool =
     failed = rerun.reported(plan)
     for one in feed:
         _apply_change(plan, one)
-    found = () if states is None else _compare(plan, row, states)
+    found = () if states is None else _reconcile(plan, row, states)
     rerun.after_retries(plan, failed)
     move = Mover(row, plan, limit, more=more, checked=states is not None, fit=fit).move()
-    return move._replace(acks=tuple(one.n for one in feed), keep=_kept(feed), found=found,
+    return move._replace(acks=tuple(one.n for one in feed), keep=_with_results(feed), found=found,
                          rests=move.rests or states is not None)
 
 
@@ -133,14 +133,14 @@ def moves_of(found: FlowChanges, states: Mapping[str, JobState], limit: int, lea
             move = _repeated(alike, row, own)
         else:
             move = move_of(row, own, max(least, left), more=found.more, states=states if is_due else None, fit=fit)
-            if not is_due and _only_goes_on(move):
+            if not is_due and _is_reusable(move):
                 decided[case] = move
         left -= len(move.begin) + len(move.retry) + len(move.cancel) + len(move.rerun)
         moves.append(move)
     return moves
 
 
-def _only_goes_on(move: FlowMove) -> bool:
+def _is_reusable(move: FlowMove) -> bool:
     """Return True if an update depends neither on its workflow's id nor on the limit: it begins jobs, or concludes."""
     return not (move.plan is None or move.check_s == AGAIN_S or move.stop or move.error or move.retry or move.cancel
                 or move.rerun or move.asks or move.etas_ms)
@@ -149,11 +149,11 @@ def _only_goes_on(move: FlowMove) -> bool:
 def _repeated(move: FlowMove, row: FlowRow, feed: Sequence[JobChange]) -> FlowMove:
     """Return the same update for another workflow with the same plan and changes."""
     begin = tuple([(row.flow + job_id[len(move.flow):], delay_s) for job_id, delay_s in move.begin])
-    return FlowMove(row.flow, row.version, move.plan, move.check_s, tuple([one.n for one in feed]), _kept(feed),
+    return FlowMove(row.flow, row.version, move.plan, move.check_s, tuple([one.n for one in feed]), _with_results(feed),
                     rests=move.rests, begin=begin, end=move.end)
 
 
-def _kept(feed: Sequence[JobChange]) -> tuple[tuple[int, str], ...]:
+def _with_results(feed: Sequence[JobChange]) -> tuple[tuple[int, str], ...]:
     """Return the changes that carry a result. A job that returned nothing needs no entry."""
     return tuple([(one.n, one.job_id) for one in feed
                   if one.data and one.state is JobState.COMPLETED and is_member(one.job_id)])
@@ -175,7 +175,7 @@ def _apply_change(plan: FlowPlan, change: JobChange) -> None:
         if change.state is JobState.RUNNING:
             rerun.order(plan, (change.data or b"").decode(errors="replace"))
         is_retry = plan.root is Root.FAILED and change.state is JobState.WAITING
-        plan.root = _root(plan, change.state)
+        plan.root = _root_state(plan, change.state)
         if is_retry and change.job_id.startswith(CHILD):
             rerun.mark_cancelled(plan)
         return
@@ -186,10 +186,10 @@ def _apply_change(plan: FlowPlan, change: JobChange) -> None:
     if change.state is JobState.RUNNING:
         _add(plan, step, change.data or b"")
     else:
-        step.jobs[position] = _at(At(step.jobs[position]), change.state)
+        step.jobs[position] = _job_state(At(step.jobs[position]), change.state)
 
 
-def _root(plan: FlowPlan, state: JobState | None) -> Root:
+def _root_state(plan: FlowPlan, state: JobState | None) -> Root:
     """Return the plan's new root state, given the state of the workflow's own job."""
     if state is JobState.WAITING and plan.root is Root.FAILED:  # an operator retries all that failed
         found = stages(plan)
@@ -205,7 +205,7 @@ def _root(plan: FlowPlan, state: JobState | None) -> Root:
         state, plan.root)
 
 
-def _at(before: At, state: JobState) -> At:
+def _job_state(before: At, state: JobState) -> At:
     """Return a job's plan state after a change. DONE and NEVER are final."""
     if before in (At.DONE, At.NEVER):
         return before
@@ -235,17 +235,17 @@ def _add(plan: FlowPlan, by: StepPlan, data: bytes) -> None:
                        *(step for step in head if step.name in later)]
 
 
-def _compare(plan: FlowPlan, row: FlowRow, states: Mapping[str, JobState]) -> tuple[str, ...]:
+def _reconcile(plan: FlowPlan, row: FlowRow, states: Mapping[str, JobState]) -> tuple[str, ...]:
     """Reconcile a plan with its jobs' states, and return the jobs found completed.
 
     This catches what the change feed lacks: pruning, and outcomes and retries from before a migration.
     """
-    plan.root = _root(plan, states.get(row.flow))
+    plan.root = _root_state(plan, states.get(row.flow))
     found: list[str] = []
     for step in plan.steps:
         for position in list(step.positions(At.OPEN, At.STOPS, At.FAILED)):
             job_id = step.job_id(row.flow, position)
-            step.jobs[position] = at = _at(At(step.jobs[position]), states.get(job_id, JobState.FORGOTTEN))
+            step.jobs[position] = at = _job_state(At(step.jobs[position]), states.get(job_id, JobState.FORGOTTEN))
             if at is At.DONE:
                 found.append(job_id)
     return tuple(found)
@@ -266,15 +266,15 @@ class Mover:
 
     def __init__(self, row: FlowRow, plan: FlowPlan, limit: int, *, more: bool, checked: bool,
                  fit: Mapping[str, bool]) -> None:
-        """Take the arguments of `flows.move_of`. `checked` means that the plan was reconciled with its jobs."""
+        """Take the arguments of `move_of`. `checked` means that the plan was reconciled with its jobs."""
         self._row = row
         self._plan = plan
         self._left = limit
         self._more = more
         self._checked = checked
         self._fit = fit
-        self._put_off = False
-        self._rests = False
+        self._is_deferred = False
+        self._needs_whole_feed = False
         self._begin: list[tuple[str, float]] = []
         self._etas_ms: list[tuple[str, int]] = []
         self._retry: list[str] = []
@@ -287,15 +287,15 @@ class Mover:
         row, plan = self._row, self._plan
         gone = plan.root is Root.GONE
         if gone or plan.root is Root.CANCELLED:
-            self._call_off(always=gone)
+            self._cancel_unfinished(always=gone)
         if not gone:
-            self._take_back()
-            self._go_on()
+            self._reset_for_rerun()
+            self._advance()
         end, error = self._end()
-        over = gone and not self._left_over()
-        check_s = AGAIN_S if self._put_off or self._left <= 0 else CHECK_ENDED_S if self._ended() else CHECK_S
+        over = gone and not self._has_unfinished()
+        check_s = AGAIN_S if self._is_deferred or self._left <= 0 else CHECK_ENDED_S if self._ended() else CHECK_S
         return FlowMove(
-            row.flow, row.version, None if over else encode_plan(plan), check_s, rests=self._rests,
+            row.flow, row.version, None if over else encode_plan(plan), check_s, rests=self._needs_whole_feed,
             begin=tuple(self._begin), retry=tuple(self._retry), cancel=tuple(self._cancel),
             stop=plan.root is Root.CANCELLED, end=end, error=error, rerun=tuple(self._reruns), asks=tuple(self._asks),
             etas_ms=tuple(self._etas_ms))
@@ -308,7 +308,7 @@ class Mover:
         self._left -= len(taken)
         return [step.job_id(self._row.flow, position) for position in taken]
 
-    def _call_off(self, *, always: bool) -> None:
+    def _cancel_unfinished(self, *, always: bool) -> None:
         """Cancel unfinished jobs. Those of `always` steps are included only if `always` is set."""
         for step in self._plan.steps:
             step.rerun = False
@@ -317,18 +317,18 @@ class Mover:
                 self._take(step, step.positions(At.AGAIN), At.NEVER)
                 self._cancel += self._take(step, step.positions(At.OPEN), At.STOPS)
 
-    def _left_over(self) -> bool:
+    def _has_unfinished(self) -> bool:
         return any(step.count(At.WAITS, At.OPEN, At.AGAIN) for step in self._plan.steps)
 
-    def _take_back(self) -> None:
+    def _reset_for_rerun(self) -> None:
         """Reset the eligible jobs of the steps marked for rerun, once none of those steps is running."""
         steps, flow = [step for step in self._plan.steps if step.rerun], self._row.flow
-        if not steps or any(step.count(At.OPEN, At.STOPS) for step in steps) or not self._may_rest():
+        if not steps or any(step.count(At.OPEN, At.STOPS) for step in steps) or not self._require_whole_feed():
             return
         self._asks = [job_id for step in steps for position in step.positions(*states_to_reset(step))
                       if (job_id := step.job_id(flow, position)) not in self._fit]
         if self._asks:
-            self._put_off = True
+            self._is_deferred = True
             return
         for step in steps:
             positions = [position for position in step.positions(*states_to_reset(step))
@@ -337,28 +337,28 @@ class Mover:
             self._reruns += taken
             step.rerun, step.start_s = len(taken) < len(positions), 0.0 if positions else step.start_s
 
-    def _go_on(self) -> None:
+    def _advance(self) -> None:
         """Retry the jobs marked for it, and begin the steps that are ready."""
         if self._reruns:  # a transaction can move a job only once
-            self._put_off = True
+            self._is_deferred = True
             return
         found: dict[str, Stage] = {}
         lenient = tolerated(self._plan)
         for step in self._plan.steps:
             if not step.rerun:
                 self._retry += self._take(step, step.positions(At.AGAIN), At.OPEN)
-                if At.WAITS in step.jobs and self._let_begin(step, found):
+                if At.WAITS in step.jobs and self._begin_ready(step, found):
                     lenient = tolerated(self._plan)
             found[step.name] = stage_of(self._plan, step, found, lenient)
 
-    def _let_begin(self, step: StepPlan, found: Mapping[str, Stage]) -> bool:
+    def _begin_ready(self, step: StepPlan, found: Mapping[str, Stage]) -> bool:
         """Begin a step's jobs that are ready. Return True if others were cancelled because they never will be."""
         free, ids, cancelled = is_free(step, found), list[str](), list[str]()
         if step.each:
             ids = self._take(step, turns(self._plan, step, found), At.OPEN)
             if free:  # the jobs that still wait depend on tolerated failures
                 cancelled = self._take(step, step.positions(At.WAITS), At.NEVER)
-        elif free and (all(found[name] is Stage.DONE for name in step.after) or self._may_rest()):
+        elif free and (all(found[name] is Stage.DONE for name in step.after) or self._require_whole_feed()):
             ids = self._take(step, step.positions(At.WAITS), At.OPEN)
         self._begin += [(job_id, step.delay_s + step.start_s) for job_id in ids]
         if step.start_s and step.eta_ms is not None:
@@ -366,12 +366,12 @@ class Mover:
         self._cancel += cancelled
         return bool(cancelled)
 
-    def _may_rest(self) -> bool:
+    def _require_whole_feed(self) -> bool:
         """Return True if the update may rely on state that a retry could change, which needs the whole feed read."""
         if self._more:
-            self._put_off = True
+            self._is_deferred = True
         else:
-            self._rests = True
+            self._needs_whole_feed = True
         return not self._more
 
     def _ended(self) -> bool:
@@ -393,13 +393,13 @@ class Mover:
         if all(stage is Stage.DONE for stage in found.values()):
             plan.root = Root.DONE
             return FlowEnd.CONCLUDE, None
-        if not self._may_rest():
+        if not self._require_whole_feed():
             return None, None
         plan.root = Root.FAILED
-        return FlowEnd.GIVE_UP, encode_error(ErrorRecord("StepFailed", _why(self._row.flow, plan, found)))
+        return FlowEnd.GIVE_UP, encode_error(ErrorRecord("StepFailed", _describe_failures(self._row.flow, plan, found)))
 
 
-def _why(flow: str, plan: FlowPlan, found: Mapping[str, Stage]) -> str:
+def _describe_failures(flow: str, plan: FlowPlan, found: Mapping[str, Stage]) -> str:
     """Describe the failed steps for an error message."""
     failed = [step for step in plan.steps if found[step.name] is Stage.FAILED]
     return "; ".join(_describe(flow, step) for step in failed[:5]) + (f"; and {len(failed) - 5:,} more steps"

@@ -17,7 +17,7 @@ from callboard.testing.simulation import Simulation
 
 
 def nobody_polls(patch):
-    """Which would make up for it; nor are news lost, for which the leader looks."""
+    """Which would make up for it; nor are feed entries lost, for which the leader checks."""
     rule_5_the_leader_never_polls(patch)
     begin = Simulation.__init__
 
@@ -79,11 +79,11 @@ def rule_6_jobs_are_pushed_without_their_workflow(patch):
 
 
 def cancelled_workflows_go_on(patch):
-    patch(progress.Mover, "_call_off", lambda _self, **_: None)
+    patch(progress.Mover, "_cancel_unfinished", lambda _self, **_: None)
 
 
 def failed_steps_are_done(patch):
-    patch(progress, "_at", lambda *_: At.DONE)
+    patch(progress, "_job_state", lambda *_: At.DONE)
 
 
 MUTANTS = (

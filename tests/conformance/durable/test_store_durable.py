@@ -31,7 +31,7 @@ DONE: list[object] = []
 
 @pytest.fixture
 def days(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> Days:
-    monkeypatch.setattr(sending, "_woke", lambda *_: False)  # these are the rules by which the leader wakes
+    monkeypatch.setattr(sending, "_send_and_wake", lambda *_: False)  # these are the rules by which the leader wakes
     DONE.clear()
     return Days(rig)
 

@@ -129,9 +129,9 @@ def test_post_while_the_reader_ends_gets_a_reader(engine, rig, monkeypatch, over
         before_write(monkeypatch, rig.store, lambda: (engine.finish(outcome), engine.lead()))
         assert engine.queue.post(batch.bind("a", 1), 2) != reader
     else:
-        box = inbox.inbox_id_in(reader)
-        stored = [entry for entry in entries(rig.store)[INBOX] if entry.list_name == box]
-        change, _ = inbox.Inbox(box, stored).post(f"{box} 1 x", posts.encode_result(2), 0)
+        inbox_id = inbox.inbox_id_in(reader)
+        stored = [entry for entry in entries(rig.store)[INBOX] if entry.list_name == inbox_id]
+        change, _ = inbox.Inbox(inbox_id, stored).post(f"{inbox_id} 1 x", posts.encode_result(2), 0)
         engine.finish(outcome)
         before_write(monkeypatch, rig.store, lambda: rig.store.apply_changes([change]))
     engine.work()

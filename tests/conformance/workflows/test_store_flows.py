@@ -158,7 +158,7 @@ def test_forgetting_it_takes_along_what_waits_and_the_results(rig: Rig):
 
 
 def test_poll_finds_changes_missing_from_the_feed(rig: Rig):
-    """As in a migrated store, where an end was never told: here the leader forgets its news."""
+    """As in a migrated store, where an end was never reported: here the leader drops its feed entries."""
     rig.store.push(jobs_of("f", step("a"), step("b", "a")))
     session = rig.node()
     settle(rig)

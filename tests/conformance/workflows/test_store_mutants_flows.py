@@ -67,7 +67,7 @@ def in_sql(name: str, old: str, new: str) -> Plant:
 
 
 def without(module: Any, **conditions: Any) -> Plant:
-    """A store that is written in Python does not look at these conditions of a change."""
+    """A store that is written in Python does not check these conditions of a change."""
     holds = module.holds
     return replaced(module, "holds", lambda change, facts: holds(change._replace(**conditions), facts))
 
@@ -85,17 +85,17 @@ def nothing_expected(patch: Patch) -> None:
 
 
 def telling(found: Any) -> Any:
-    """The rule of what is news, without jobs that wait for their keys again."""
+    """The rule of what enters the feed, without jobs that wait for their keys again."""
     return lambda *job, flow: job[-1] is not JobState.WAITING and found(*job, flow=flow)
 
 
 RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
-    "1: the end of a job is news": (flows.test_a_chord_runs_its_callback_once_all_parts_are_done, {
+    "1: the end of a job enters the feed": (flows.test_a_chord_runs_its_callback_once_all_parts_are_done, {
         "memory": replaced(table, "concerns_workflows", lambda _id, was, _to, flow: was is None and flow),
         "sqlite": replaced(changes, "concerns_workflows", lambda *_, **_more: False),
         "redis": in_lua("finish", "if string.find(id, '~', 1, true) then", "if false then"),
     }),
-    "1: a failure is news": (flows.test_dependent_step_starts_after_the_failed_step_is_retried, {
+    "1: a failure enters the feed": (flows.test_dependent_step_starts_after_the_failed_step_is_retried, {
         "redis": in_lua("change", "if of_flow(r.id, r.batch) and", "if false and"),
     }),
     "2: a late copy of a move changes nothing": (flows.test_a_late_copy_of_a_move_changes_nothing, {
@@ -107,7 +107,7 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
             "sqlite": in_sql("kv.put_from_feed", "WHERE n = ?7", "WHERE n = -?7"),
             "redis": in_lua("kv_changes", "FEED_DATA[n] = one, data", "FEED_DATA[n] = one, ''"),
         }),
-    "3: nothing rests on a failure while there are news": (
+    "3: no failure counts while the feed has more": (
         flows.test_nothing_rests_on_a_failure_that_was_retried_meanwhile, {
             "memory": without(memory_kv, unless_feed_of=""),
             "sqlite": in_sql("feed.others", "ORDER BY", "WHERE n < 0 ORDER BY"),
@@ -118,7 +118,7 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
         "sqlite": without(sql_kv, run=None),
         "redis": in_lua("kv_changes", " and has_token(r, run[Execution.token])", ""),
     }),
-    "5: the leader is told whom to look at": (flows.test_poll_finds_changes_missing_from_the_feed, {
+    "5: the leader gets the plans to check": (flows.test_poll_finds_changes_missing_from_the_feed, {
         "memory": replaced(composed, "CHECKS_MAX", 0),
         "sqlite": in_sql("kv.in_wait_list", "place <= ?", "place < -?"),
         "redis": in_lua("kv_read", "query[Query.last] or NOW", "query[Query.last] or 0"),
@@ -129,10 +129,10 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
             "sqlite": replaced(producer, "flow_of", lambda _job_id: ""),
             "redis": in_lua("insert", "member and left_out", "false and left_out"),
         }),
-    "limits 2: a failure is news": (led(admitting.test_a_failed_one_frees_its_key_and_asks_again_when_it_is_retried), {
+    "limits 2: a failure is seen": (led(admitting.test_a_failed_one_frees_its_key_and_asks_again_when_it_is_retried), {
         "redis": in_lua("change", "if r.batch[Batch.key_spec]", "if false"),
     }),
-    "limits 2: an end is news for who lets in": (
+    "limits 2: an end reaches admission": (
         led(admitting.test_limited_job_waits_for_admission_and_frees_its_key_at_its_end), {
             "memory": replaced(table, "concerns_admission", lambda *_: False),
             "sqlite": replaced(changes, "concerns_admission", lambda *_: False),
@@ -264,7 +264,7 @@ def test_a_leader_with_a_planted_bug_fails_its_test(plant: Plant, check: Check, 
 
 
 def test_the_twins_see_a_planted_bug(monkeypatch: pytest.MonkeyPatch):
-    RULES["limits 2: an end is news for who lets in"][1]["sqlite"](monkeypatch)
+    RULES["limits 2: an end reaches admission"][1]["sqlite"](monkeypatch)
     machine = type("TwinsOnMutant", (Twins,), {"place": "sqlite"})
     with pytest.raises(AssertionError):
         run_state_machine_as_test(machine, settings=settings(

@@ -42,8 +42,8 @@ def test_each_message_is_taken_once_in_its_senders_order(fleet, kind):
         for job in queue.failed.list():  # quarantined by three kills
             hold(job.name.endswith("own"), PROMISE, f"a reader has failed: {job}")
             queue.failed.retry(job.id)
-        boxes = queue.store.read_entries([], lengths_of=INBOX).lengths
-        return all(box in addresses and queue.job(box).state == "completed" for box in boxes)
+        inbox_ids = queue.store.read_entries([], lengths_of=INBOX).lengths
+        return all(inbox_id in addresses and queue.job(inbox_id).state == "completed" for inbox_id in inbox_ids)
 
     with ThreadPoolExecutor(SENDERS) as threads:
         for number in range(WAVES):

@@ -108,7 +108,7 @@ def test_a_store_that_is_away_for_longer_than_the_job_may_run_fails_it_for_good(
         eventually((place.folder / "done.txt").exists, 30, "the step's function")
         server.stop()
         (place.folder / "stopped").touch()
-        node.wait_event("worker.store_away", waiting=1)  # the job has ended, and the store can not be told
+        node.wait_event("worker.store_away", waiting=1)  # the job has ended, and the store is unreachable
         server.start()
         message = r"(timeout of 10 s|StoreUnavailable).*step 'charge' was done and the store has not kept"
         with pytest.raises(callboard.JobFailed, match=message):

@@ -74,7 +74,7 @@ def sent(monkeypatch):
 
 
 def written(caller, job_id):
-    """Return a job's rows and news, with times counted from its push."""
+    """Return a job's rows and feed entries, with times counted from its push."""
     return caller.execute(
         "SELECT nullif(due_ms, 0) - pushed_ms, place - pushed_ms, expires_ms - pushed_ms, line, first, till, "
         "to_jsonb(p) - '{id,pack,due_ms,pushed_ms,expires_ms}'::text[], ARRAY(SELECT DISTINCT n.id || n.state "

@@ -266,7 +266,7 @@ def test_in_a_file_others_wait_for_the_caller(tmp_path):
 
 def test_leader_is_notified_at_commit(place):
     if place.kind == "sqlite":
-        pytest.skip("nobody is told of a commit in a file: the leader polls")
+        pytest.skip("nobody is notified of a commit in a file: the leader polls")
     notified = threading.Semaphore(0)
     listener = open_postgresql(place.place)
     listener.listen("leader", notified.release)

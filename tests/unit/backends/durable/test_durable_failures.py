@@ -1,4 +1,4 @@
-"""Which failures of steps a job remembers, and steps with attempts of their own."""
+"""Which failures of steps a job's history keeps, and steps with attempts of their own."""
 
 from __future__ import annotations
 

@@ -10,13 +10,13 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.records import NewJob
 from callboard.core.workflows.additions import (
     all_results,
-    check_more,
+    check_extension,
     check_room,
-    mark_of,
-    marks_in,
-    marks_of,
-    name_of_more,
-    not_yet,
+    digest_of,
+    digests_in,
+    digests_of,
+    extension_name,
+    not_yet_added,
 )
 from callboard.core.workflows.plan import At, FlowPlan, StepPlan
 
@@ -31,20 +31,20 @@ def job(word: str, number: int = 0) -> NewJob:
 
 def test_a_later_attempt_adds_only_what_it_finds_more():
     first = [job("a", 0), job("a", 1), job("b", 2)]
-    added = marks_in(marks_of(first))
-    assert added == Counter({mark_of(first[0]): 2, mark_of(first[2]): 1})
+    added = digests_in(digests_of(first))
+    assert added == Counter({digest_of(first[0]): 2, digest_of(first[2]): 1})
     again = [job("b", 0), job("a", 1), job("c", 2), job("a", 3), job("a", 4)]
-    assert not_yet(again, added) == [again[2], again[4]], "the same job twice is two"
+    assert not_yet_added(again, added) == [again[2], again[4]], "the same job twice is two"
 
 
 def test_added_step_name_encodes_its_parent_and_order():
-    names = [name_of_more("pages", "f~find~1", count, [job("a")]) for count in (20, 3)]
+    names = [extension_name("pages", "f~find~1", count, [job("a")]) for count in (20, 3)]
     assert sorted(names) == names[::-1]
-    assert names[0] == name_of_more("pages", "f~find~1", 20, [job("a", 7)])
-    assert names[0] != name_of_more("pages", "f~find~2", 20, [job("a")]), "another job's"
-    assert names[0] != name_of_more("pages", "f~find~1", 20, [job("b")]), "other jobs"
+    assert names[0] == extension_name("pages", "f~find~1", 20, [job("a", 7)])
+    assert names[0] != extension_name("pages", "f~find~2", 20, [job("a")]), "another job's"
+    assert names[0] != extension_name("pages", "f~find~1", 20, [job("b")]), "other jobs"
     with pytest.raises(InvalidArgument, match="up to 86 characters"):
-        name_of_more("p" * 87, "f~find", 0, [])
+        extension_name("p" * 87, "f~find", 0, [])
 
 
 def test_results_of_what_was_added_stand_behind_the_others():
@@ -66,7 +66,7 @@ WAITED = [step("find"), step("pages", many=True, at=At.DONE)]
 ], ids=["nobody waits", "both", "both, by another", "in its turn", "after the same"])
 def test_a_step_gets_more_while_all_that_wait_for_it_wait_for_who_adds(steps):
     plan = FlowPlan(steps)
-    check_more(plan, plan, "find", "pages")
+    check_extension(plan, plan, "find", "pages")
 
 
 @pytest.mark.parametrize(("steps", "message"), [
@@ -78,7 +78,7 @@ def test_a_step_gets_more_while_all_that_wait_for_it_wait_for_who_adds(steps):
 def test_where_it_would_be_forgotten_it_is_refused(steps, message):
     plan = FlowPlan(steps)
     with pytest.raises(InvalidArgument, match=message):
-        check_more(plan, plan, "find", "pages")
+        check_extension(plan, plan, "find", "pages")
 
 
 def test_a_workflow_never_gets_more_than_its_leader_can_read():

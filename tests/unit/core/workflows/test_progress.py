@@ -28,7 +28,7 @@ def step(name, *after, jobs=1, always=False, many=False, at=None, delay_s=0.0):
 
 
 class Flow:
-    """A workflow whose news are dealt with at once, as by a store."""
+    """A workflow whose changes are applied at once, as by a store."""
 
     def __init__(self, *steps, limit=500):
         self.row = FlowRow("f", 0, b"", pack_body(steps))
@@ -110,7 +110,7 @@ def test_failure_is_not_final_while_feed_items_remain():
     flow = Flow(step("a"), step("tell", "a", always=True))
     move = flow.tell(("a", S.FAILED), more=True)
     assert (move.begin, move.end, move.check_s) == ((), None, AGAIN_S)
-    assert not move.rests, "the store would refuse it for the news to come, for ever"
+    assert not move.rests, "the store would refuse it for the unread changes, for ever"
     flow.tell(("a", S.READY))
     assert flow.done("a").begin == (("f~tell", 0.0),)
     single = Flow(step("a"))
@@ -165,7 +165,7 @@ def test_cleaning_up_waits_for_all_before_it_also_when_the_step_between_was_canc
 
 
 def test_cancelled_workflow_with_a_running_part_is_polled_as_often():
-    """Should the end of that part be no news, the cleaning up would wait for long."""
+    """Should the end of that part not enter the feed, the cleaning up would wait for long."""
     flow = Flow(step("a"), step("clean", "a", always=True))
     assert flow.tell(("", S.CANCELLED)).check_s == CHECK_S
     assert flow.tell(("a", S.CANCELLED)).check_s == CHECK_S
