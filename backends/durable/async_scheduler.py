@@ -131,10 +131,11 @@ class Scheduler:
                 mute_shield(task)
                 self._state.check_going()
             raise
-        finally:
-            self._state.concurrent |= task is not self._main
+        else:
             if task is not self._main and wait.has_failed:
                 self._failed.append(wait)
+        finally:
+            self._state.concurrent |= task is not self._main
             del self._names[task]
             self._steps.pop(task, None)
             self._notify()
@@ -210,6 +211,7 @@ class Scheduler:
 
     async def finish(self, *, may_start: bool) -> None:
         """After the job has returned, push the children that its tasks have called, and report their open steps."""
+        failed_before = len(self._failed)
         if may_start or self._names:
             await settle()
         self._closing = True
@@ -221,17 +223,18 @@ class Scheduler:
         if self._children is not None:
             await self._children.write_results()
         if children := [turn.wait for turn in self._turns if turn.wait.primitive == "run" and not turn.is_over]:
-            await self._push_remaining(children)
+            await self._state.with_retries_async(self._history.read)
+            self._state.load()
+            await self._state.with_retries_async(partial(self._waits.prepare, children))
+        if self._children is not None:
+            self._report_failed_pushes(self._failed[:failed_before], [*self._failed[failed_before:], *children])
 
-    async def _push_remaining(self, children: Sequence[Wait]) -> None:
-        """Push the children that nothing awaits any more. Raise if one fails, unless the job has handled that case."""
+    def _report_failed_pushes(self, before_return: Sequence[Wait], after_return: Sequence[Wait]) -> None:
+        """Raise the error of a push that the job could not see. Only warn if it has handled another one."""
         # `gather` raises only its first error, so the job can't catch the others.
         is_handled = any(self._is_unpushed(wait) and wait.call.error is not None
-                         and not lies_in_task(wait.call.error, wait.call.task) for wait in self._failed)
-        await self._state.with_retries_async(self._history.read)
-        self._state.load()
-        await self._state.with_retries_async(partial(self._waits.prepare, children))
-        for child in children:
+                         and not lies_in_task(wait.call.error, wait.call.task) for wait in before_return)
+        for child in after_return:
             if child.error is not None and self._is_unpushed(child):
                 if not is_handled:
                     raise child.error

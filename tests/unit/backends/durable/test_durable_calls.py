@@ -233,10 +233,21 @@ def test_tasks_left_at_the_return_push_their_children_and_report_their_steps(lab
     assert (lab.start(sign_up), lab.did, warnings_of(lab)) == (["completed"], ["mail"], [("step_abandoned", "audit")])
 
 
+@pytest.fixture(params=["in threads", "at once"])
+def store_calls(request, monkeypatch):
+    """A quick store lets a task get its error while the job is returning."""
+    async def at_once(_state, call):
+        return call()
+
+    if request.param == "at once":
+        monkeypatch.setattr("callboard.backends.durable.run_state.RunState.with_retries_async", at_once)
+
+
 def refused_push(name):
     return current_job().arun(name, as_job(lambda: None).bind(), priority="high")
 
 
+@pytest.mark.usefixtures("store_calls")
 @pytest.mark.parametrize("slots", [1, 2])
 def test_a_job_that_catches_one_failed_push_of_a_gather_is_warned_of_the_other(lab, slots):
     async def gathers():
@@ -252,6 +263,7 @@ def test_a_job_that_catches_one_failed_push_of_a_gather_is_warned_of_the_other(l
         ["completed"], [("push_dropped", "b")])
 
 
+@pytest.mark.usefixtures("store_calls")
 @pytest.mark.parametrize("first", ["caught", "unseen"])
 def test_a_failed_push_that_nothing_awaits_fails_the_job(lab, first):
     tasks = []
