@@ -348,8 +348,8 @@ class Commands:
     def _status(self, *, leading: bool, session: SessionId | None) -> NodeStatus:
         parts = self._parts
         now_s = parts.clock.boot_s()
-        running = [(*job[:4], max(0.0, now_s - job[4])) for name in sorted(parts.pools)
-                   for job in parts.pools[name].running()]
+        running = [(job.job_id, job.name, pool.report.name, job.child_pid, max(0.0, now_s - job.started_boot_s))
+                   for _, pool in sorted(parts.pools.copy().items()) for job in pool.executor.running()]
         return NodeStatus(
             node=parts.info.node,
             boot_id=parts.info.boot_id,
@@ -363,5 +363,5 @@ class Commands:
             version=parts.info.version,
             scraped=now_s - parts.scraped_s[0] < SCRAPED_S,
             unready={pool.report.name: found for pool in list(parts.pools.values())
-                     if pool.report.slots and (found := pool.readiness()).is_notable},
+                     if pool.report.slots and (found := pool.executor.readiness()).is_notable},
         )

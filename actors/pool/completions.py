@@ -11,7 +11,6 @@ from callboard.core.records import Completed
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.core.execution.readiness import Readiness
     from callboard.core.execution.runs import ChildEvent, RunEnd
     from callboard.core.ports import Executor
     from callboard.core.records import Outcome, PoolReport, TakenJob, Token, TokenRange
@@ -125,15 +124,6 @@ class PoolState(NamedTuple):
 
     report: PoolReport
     executor: Executor
-
-    def running(self) -> list[tuple[str, str, str, int, float]]:
-        """Return (job id, name, queue, worker pid, start time by CLOCK_BOOTTIME) for each running job."""
-        return [(job.job_id, job.name, self.report.name, job.child_pid, job.started_boot_s)
-                for job in self.executor.running()]
-
-    def readiness(self) -> Readiness:
-        """Return the pool's ready slots."""
-        return self.executor.readiness()
 
 
 class Left(NamedTuple):

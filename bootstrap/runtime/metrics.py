@@ -57,7 +57,7 @@ def of_node(parts: Parts, specs: Sequence[JobSpec], up_s: float) -> Iterator[Met
     busy = GaugeMetricFamily("callboard_node_busy_slots", "Slots of this node that run a job", labels=["pool"])
     for pool in list(parts.pools.values()):
         slots.add_metric([pool.report.name], pool.report.slots)
-        busy.add_metric([pool.report.name], min(pool.report.slots, len(pool.running())))
+        busy.add_metric([pool.report.name], min(pool.report.slots, len(pool.executor.running())))
     yield slots
     yield busy
     yield GaugeMetricFamily("callboard_node_uptime_seconds", "For how long this node has counted", value=up_s)

@@ -77,7 +77,7 @@ class Monitor(Listener):
     def _pools_ready(self) -> Answer:
         """Report whether each pool with slots has a ready worker process."""
         pools = {pool.name: Readiness(pool.slots, 0) for pool in self._parts.config.pools}
-        pools |= {state.report.name: state.readiness() for state in list(self._parts.pools.values())}
+        pools |= {state.report.name: state.executor.readiness() for state in list(self._parts.pools.values())}
         if empty := [one.describe(name, details=False) for name, one in pools.items() if one.slots and not one.ready]:
             return text_response(HTTPStatus.SERVICE_UNAVAILABLE, "; ".join(empty))
         short = [one.describe(name, details=False) for name, one in pools.items() if one.is_notable]

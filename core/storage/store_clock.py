@@ -34,11 +34,6 @@ class Anchor(NamedTuple):
     step_since_s: float = 0.0
 
 
-def drop_anchor(boot_id: str, boot_s: float, wall_s: float) -> Anchor:
-    """Return an anchor that aligns the clock with the wall clock now."""
-    return Anchor(boot_id, boot_s, wall_s)
-
-
 def holds(anchor: Anchor, boot_id: str, boot_s: float) -> bool:
     """Return True if the anchor is from this boot. Without a boot id, a decrease in uptime reveals a reboot."""
     return anchor.boot_id == boot_id and (boot_id != "" or boot_s >= anchor.boot_s - SMALL_S)
@@ -58,14 +53,14 @@ def follow(anchor: Anchor, boot_id: str, boot_s: float, wall_s: float) -> Anchor
     STEADY_S. If it changes meanwhile the wait restarts, and if it disappears the wait ends.
     """
     if not holds(anchor, boot_id, boot_s):
-        return drop_anchor(boot_id, boot_s, wall_s)
+        return Anchor(boot_id, boot_s, wall_s)
     offset_s = wall_s - now_s(anchor, boot_id, boot_s, wall_s)
     if abs(offset_s) <= SMALL_S:
-        return drop_anchor(boot_id, boot_s, wall_s)
+        return Anchor(boot_id, boot_s, wall_s)
     if anchor.step_s is None or abs(offset_s - anchor.step_s) > SMALL_S:
         return anchor._replace(step_s=offset_s, step_since_s=boot_s)
     if boot_s - anchor.step_since_s >= STEADY_S:
-        return drop_anchor(boot_id, boot_s, wall_s)
+        return Anchor(boot_id, boot_s, wall_s)
     return anchor
 
 

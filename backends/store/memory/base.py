@@ -13,7 +13,7 @@ from callboard.core.errors import QueueFull
 from callboard.core.leader.direct_dispatch import may_dispatch
 from callboard.core.records import PushReceipt, Released, SessionView
 from callboard.core.storage.ids import check_workflow_ids, flow_of
-from callboard.core.storage.store_clock import drop_anchor, now_s
+from callboard.core.storage.store_clock import Anchor, now_s
 from callboard.core.storage.wait_lists import STEP
 
 from .direct_dispatch import dispatch_job, dispatch_target
@@ -39,7 +39,7 @@ class MemoryBase:
         """Create an empty store."""
         self._lock = threading.Lock()
         self._clock = clock
-        self._anchor = drop_anchor("", clock.boot_s(), clock.wall_s())
+        self._anchor = Anchor("", clock.boot_s(), clock.wall_s())
         self._max_jobs = max_jobs
         self._notifier = Notifier("callboard-memory-bells")
         self._table = Table(aging_s, retention, lambda topic: self._notifier.notify(topic))  # noqa: PLW0108 - simulations replace the notifier

@@ -4,11 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.storage.store_clock import SMALL_S, STEADY_S, Anchor, drop_anchor, follow, holds, now_s
+from callboard.core.storage.store_clock import SMALL_S, STEADY_S, Anchor, follow, holds, now_s
 
 HOUR_S = 3_600.0
 BOOT, WALL = 5_000.0, 1_700_000_000.0
-ANCHOR = drop_anchor("boot", BOOT, WALL)
+ANCHOR = Anchor("boot", BOOT, WALL)
 
 
 def at(anchor: Anchor, boot_s: float, wall_s: float) -> float:
@@ -65,7 +65,7 @@ def test_another_boot_starts_from_the_wall_clock():
 
 
 def test_without_a_boot_id_a_boot_clock_that_went_back_is_another_boot():
-    anchor = drop_anchor("", BOOT, WALL)
+    anchor = Anchor("", BOOT, WALL)
     assert holds(anchor, "", BOOT + 1)
     assert holds(anchor, "", BOOT - SMALL_S / 2), "read a moment before another process dropped the anchor"
     assert not holds(anchor, "", 3.0)
