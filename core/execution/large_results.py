@@ -12,7 +12,7 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
-from callboard.core.codec import decode, encode
+from callboard.core.codec import decode_or_none, encode
 from callboard.core.durable.children import parent_of
 from callboard.core.errors import CodecError, Conflict, PayloadTooLarge, ResultLost, StaleToken
 from callboard.core.execution.file_owners import FOREIGN, foreign_files
@@ -76,10 +76,7 @@ def files_of(store: KvStore) -> ResultFiles | None:
 
 def kept_in(entry: KvEntry) -> Kept | None:
     """Decode a `large` entry, or return None if it is malformed."""
-    try:
-        found = decode(entry.data)
-    except CodecError:
-        return None
+    found = decode_or_none(entry.data)
     match found:
         case [str(owner), bool(expires), int(parts_bytes), list(), *_] if all(map(is_name, found[3])):
             return Kept(owner, expires, parts_bytes, found[3])

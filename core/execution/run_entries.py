@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.core.checks import PAGE_MAX
-from callboard.core.codec import decode, encode
+from callboard.core.codec import decode_or_none, encode
 from callboard.core.durable.history_format import read_pages, whole
-from callboard.core.errors import CodecError
 from callboard.core.kv.kinds import DATA, PROGRESS, SAGA, STEP
 from callboard.core.kv.store import KvStore
 from callboard.core.kv.values import ByIds, Change, InList, Put
@@ -130,11 +129,7 @@ def progress_in(data: bytes, position: int, token: Token | None, runs: Sequence[
 
 
 def _report_in(data: bytes) -> tuple[Token, float | None, str] | None:
-    try:
-        found: Any = decode(data)
-    except CodecError:
-        return None
-    match found:
+    match decode_or_none(data):
         case [int() as epoch, int() as seq, float() | int() | None as fraction, str() as message, *_]:
             return Token(epoch, seq), fraction, message
         case _:
