@@ -49,7 +49,7 @@ def submitted(monkeypatch):
 def test_batch_reaches_the_executor_as_one_assignment(bench, submitted, leads):
     if not leads:
         bench.node("leader", queue="other", **SLOW_BEATS).events.wait("dispatcher.term_begun")
-    ids = bench.push_pack(40)
+    ids = bench.push_batch(40)
     bench.node(per_slot=10, **SLOW_BEATS)
     bench.wait_completed(40)
     assert [len(assignment.bodies) for assignment in submitted] == [40]
@@ -58,7 +58,7 @@ def test_batch_reaches_the_executor_as_one_assignment(bench, submitted, leads):
 
 
 def test_jobs_of_one_assignment_fail_and_return_separately(bench):
-    ids = bench.push_pack(8)
+    ids = bench.push_batch(8)
 
     def handle(job):
         if job.id == ids[3]:
@@ -79,7 +79,7 @@ def test_late_dispatch_restarts_no_job_of_a_reconciled_assignment(bench, submitt
     tell = directory.tell
     directory.tell = lambda name, message: late.append(message) or True if type(message) is Taken else tell(
         name, message)
-    bench.push_pack(6)
+    bench.push_batch(6)
     bench.wait_completed(6)  # the Worker has found them by itself
     directory.tell = tell
     for message in late:
@@ -97,7 +97,7 @@ def test_batch_completions_are_briefly_coalesced_in_a_backlog(bench, monkeypatch
     monkeypatch.setattr(worker, "CAREFUL_GATHER_S" if pushed == "once" else "GATHER_S", gather_s)
     turns, go = threading.Semaphore(2), threading.Event()
     bench.handler = lambda _job: turns.acquire(blocking=False) or go.wait(30)
-    bench.push_pack(20) if pushed == "batch" else bench.push(20, at_most_once=pushed == "once")
+    bench.push_batch(20) if pushed == "batch" else bench.push(20, at_most_once=pushed == "once")
     bench.node(slots=1, per_slot=20, **SLOW_BEATS)
     eventually(lambda: any(job.started_ms for job in bench.store.jobs(JobState.RUNNING, None, 20)), 10, "a third runs")
     bench.wait_completed(reported)

@@ -1,4 +1,4 @@
-"""The history by minutes: pools note what they did, the leader what waits."""
+"""The history by minutes: pools record their work, and the leader the backlog."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ def test_a_minute_that_is_over_can_be_read(bench):
     bench.push(2, "waits", queue="unserved")
     node.events.wait("dispatcher.term_begun")
     node.tell("dispatcher", MinuteDue())
-    seen = eventually(lambda: history(bench).queues.get("unserved"), 10.0, "the leader's note")
+    seen = eventually(lambda: history(bench).queues.get("unserved"), 10.0, "the leader's entry")
     assert 2 in seen.waiting
     go.set()
     bench.wait_completed(3)
     node.events.wait("job.completed", 3)
     node.tell("worker:default", MinuteDue())
-    eventually(lambda: sum(history(bench).queue("default").completed) == 3, 10.0, "the pool's note")
+    eventually(lambda: sum(history(bench).queue("default").completed) == 3, 10.0, "the pool's entry")
     assert max(history(bench).nodes["n1"]) > 0
 
 
@@ -111,7 +111,7 @@ def test_pool_records_times_and_error_kinds_by_job_type(bench):
 
     bench.handler = handle
     node = bench.node(names=("work", "other"))
-    bench.push_pack(30)
+    bench.push_batch(30)
     bench.push(2, "single")
     bench.push(3, "bad", name="other", max_attempts=1)
     node.events.wait("job.completed", 32)
