@@ -48,15 +48,15 @@ TARGETS = {
     "backends/store/sql/operator.py": "_?purge.*", "backends/store/sql/prune.py": "(?!__).*",
     "backends/store/redis/operator.py": "erase|_?purge.*", "backends/store/redis/prune.py": "(?!__).*"}
 """The names of the functions to mutate, by file."""
-STORES = {"backends/store/sql": "sqlite", "backends/store/redis": "redis"}
-"""The store whose tests run for a folder. All other code is tested in memory."""
+STORES = {"core/durable/restarts": "sqlite", "backends/store/sql": "sqlite", "backends/store/redis": "redis"}
+"""The store whose tests run for a file or folder. All other code is tested in memory."""
 TESTS = ["tests/unit/core/durable/test_rewind.py",
          "tests/unit/core/storage", "tests/unit/core/workflows", "tests/unit/backends/test_result_files.py",
          "tests/unit/bootstrap/test_bulk.py", "tests/unit/bootstrap/test_restarted_approvals.py",
          "tests/unit/backends/durable/test_inbox_waits.py", "tests/conformance",
-         "tests/integration/store/sql/test_sql_completed_bytes.py"]
+         "tests/integration/store/sql/test_sql_completed_bytes.py", "tests/integration/store/redis/test_redis_memory.py"]
 SUBJECTS = re.compile(r"tests/unit|eras|retention|prune|purge|restarts|rerun|fork|inbox|recalls|tags|large|approvals|"
-                      r"store_state\.py|batches_(finish|ids|operators|rows|results)|sql_r|completed_bytes")
+                      r"store_state\.py|batches_(finish|ids|operators|rows|results)|sql_r|completed_bytes|redis_memory")
 SKIPPED_OPERATORS = ("string", "assignment", "number")
 TEST_MAX_S, MUTANT_MAX_S = 2.0, 5
 """In CPU seconds: the dearest test that is used, and the time after which a test counts as hanging."""
@@ -107,7 +107,11 @@ def _codes(code: CodeType) -> Iterator[CodeType]:
 
 
 def _store_of(path: str) -> str:
-    return STORES.get(path.rpartition("/")[0], "memory")
+    return next((store for prefix, store in STORES.items() if path.startswith(prefix)), "memory")
+
+
+def _runs_on(test: pytest.Item, store: str) -> bool:
+    return "/unit/" in test.nodeid or f"/{store}/" in test.nodeid or store in test.name.partition("[")[2]
 
 
 def _passes(test: pytest.Item) -> bool:
@@ -127,7 +131,7 @@ class Runner:
         """Run the tests once, and then the mutants."""
         stores = set(map(_store_of, self._paths))
         for test in session.items:
-            if SUBJECTS.search(test.nodeid) and ("/unit/" in test.nodeid or any(one in test.name for one in stores)):
+            if SUBJECTS.search(test.nodeid) and any(_runs_on(test, one) for one in stores):
                 self._record(test)
         gc.unfreeze()
         functions = [one for one in gc.get_objects() if type(one) is FunctionType]
@@ -161,7 +165,7 @@ class Runner:
 
     def _survives(self, path: str, mutant: Mutant, functions: list[FunctionType]) -> bool:
         tests = {test for line in mutant.lines for test in self._tests[path, line]
-                 if self._cost_s[test] < TEST_MAX_S and ("/unit/" in test.nodeid or _store_of(path) in test.name)}
+                 if self._cost_s[test] < TEST_MAX_S and _runs_on(test, _store_of(path))}
         codes = {code.co_qualname: code for code in _codes(compile(mutant.source, path, "exec"))}
         if pid := os.fork():
             return os.waitpid(pid, 0)[1] == 0

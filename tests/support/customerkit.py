@@ -103,6 +103,17 @@ def entries(store):
     return {kind: found for kind in KINDS if (found := [one for page in scan(store, kind, 500) for one in page])}
 
 
+def before_write(monkeypatch, store, action):
+    write = store.apply_changes
+
+    def overtaken(*args, **options):
+        monkeypatch.setattr(store, "apply_changes", write)
+        action()
+        return write(*args, **options)
+
+    monkeypatch.setattr(store, "apply_changes", overtaken)
+
+
 def raw_rows(rig):
     """Return all rows or keys of a store as text, read without callboard where it has a driver."""
     if rig.place.name == "memory":

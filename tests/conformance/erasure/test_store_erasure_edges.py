@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import pytest
-from customerkit import ask, echo, entries
+from customerkit import ask, echo, entries, raw_rows
 from durable_rig import DAY_S, Days
 
 import callboard
 from callboard import current_job
 from callboard.actors.admin.commands import obey
 from callboard.core.durable.state_owners import SUFFIX, Owners, folded_labels_of, put_owners
-from callboard.core.erasure import search
+from callboard.core.erasure import search, traces
 from callboard.core.erasure.customer import Customer, KeyUsers
 from callboard.core.erasure.run import Erasure
 from callboard.core.kv.kinds import STATE
 from callboard.core.kv.values import Change, Drop, Put
 from callboard.core.limits.waiter_counts import WAITER_COUNTS
 from callboard.core.messages import SetKeyLimit
+from callboard.core.monitoring.changes import read_changes
 from callboard.core.records import JobState
 from callboard.core.storage import tags
 from callboard.core.workflows.stored_plans import RESULT, put_result
@@ -230,3 +231,86 @@ def test_workflow_without_arguments_goes_with_its_jobs(engine, monkeypatch):
     monkeypatch.setattr(search, "_all_jobs", lambda store: (job._replace(body=b"") for job in every(store)))
     erase(engine, TAG)
     assert not engine.queue.jobs()
+
+
+def test_without_a_leader_only_the_customers_waits_and_feed_items_go(engine, rig, monkeypatch):
+    monkeypatch.setattr(traces, "_FEED_PAGE", 2)
+    for name in ("bolt", "acme"):
+        engine.queue.push(callboard.Workflow().add("ask", ask.bind(name)), id=name, tenant=name)
+        engine.queue.push(ask.bind(name), id=f"{name}:alone", tenant=name)
+    engine.work()
+    for name in ("bolt", "acme"):
+        for job_id in (name, f"{name}:alone"):
+            engine.queue.send(job_id, f"answer of {name}", 1)
+        engine.queue.push(echo.bind(name), tenant=name, limit="api")
+        engine.queue.push(save.bind(), serial=name[::-1], tags=[f"customer:{name}"], id=f"{name}:save")
+    erase(engine, Customer(tenant="acme", jobs=frozenset({"acme:save"})))
+    assert [row for row in raw_rows(rig) if "acme" in row or "emca" in row] == []
+    assert "tlob" in repr(rig.store.read_entries([], feed_max=99).feed)
+    engine.work()
+    assert {job.state for job in engine.queue.jobs()} == {"completed"}
+
+
+def test_wait_at_a_shared_workflows_mailbox_goes(engine, rig):
+    flow = callboard.Workflow()
+    for name in ("acme", "bolt"):
+        flow.add(name, ask.bind(name), tenant=name)
+    engine.queue.push(flow, id="shared")
+    engine.work()
+    erase(engine)
+    assert {one.id.split()[0] for one in entries(rig.store)["awaits"]} == {"shared~bolt"}
+
+
+def test_only_the_customers_messages_go(engine):
+    engine.queue.post(read.bind("all", "acme"), "secret")
+    engine.queue.post(read.bind("other", "bolt"), "kept")
+    erase(engine)
+    left = repr(entries(engine.rig.store))
+    assert ("secret" in left, "kept" in left) == (False, True)
+
+
+def test_doubtful_key_stays_in_the_list_of_changes_and_is_reported(engine, rig):
+    for running in (1, None):
+        for name in ("ACME", "bolt"):
+            obey(rig.store, SetKeyLimit(f"api:{name}", running, None, 1.0), "ada", print)
+    assert erase(engine).shared_keys == ("api:ACME",)
+    assert len(read_changes(rig.store).changes) == 4
+
+
+def test_tenants_workflow_goes_though_its_jobs_are_gone(engine, rig):
+    for name in ("acme", "bolt"):
+        engine.queue.push(callboard.chain(echo.bind(""), echo.bind("")), id=name, tenant=name)
+    engine.work()
+    rig.store.erase([job.id for job in engine.queue.jobs(name="customer.echo")], rig.store.store_now_ms())
+    erase(engine)
+    assert (rig.state("acme"), rig.state("bolt")) == (None, JobState.COMPLETED)
+
+
+def test_jobs_of_a_pruned_workflow_go_by_its_tag(engine, rig):
+    for name in ("acme", "bolt"):
+        engine.queue.push(callboard.chain(echo.bind(""), echo.bind("")), id=name, tags=[f"customer:{name}"])
+    engine.work()
+    rig.store.erase(["acme", "bolt"], rig.store.store_now_ms())
+    erase(engine, TAG)
+    assert [job.id.partition("~")[0] for job in engine.queue.jobs()] == ["bolt"] * 2
+
+
+def test_limit_that_anothers_pruned_job_used_stays(engine, rig):
+    obey(rig.store, SetKeyLimit("api:acme", 1, None, 1.0), "ada", print)
+    engine.queue.push(tagged.bind("acme"), tenant="bolt")
+    engine.work()
+    rig.store.prune_finished()
+    engine.queue.push(tagged.bind("acme"), tenant="acme")
+    erase(engine)
+    assert [row.key for row in rig.store.key_limits() if row.limit] == ["api:acme"]
+
+
+@pytest.mark.parametrize("gone", [0, 3, 4, 5])
+def test_erased_job_of_a_batch_takes_only_its_own_result(engine, rig, gone):
+    words = [f"result {number}" for number in range(6)]
+    ids = engine.queue.push_many([echo.bind(word) for word in words])
+    for _ in range(2):
+        rig.store.finish(engine.session, [engine.execute(job) for job in rig.get(engine.session, 3)])
+    rig.store.erase([ids.pop(gone)], rig.store.store_now_ms())
+    assert words.pop(gone) not in repr(raw_rows(rig))
+    assert list(map(engine.result, ids)) == words

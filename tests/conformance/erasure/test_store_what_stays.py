@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from customerkit import ask, echo, entries
+from customerkit import ask, before_write, echo, entries
 from durable_rig import DAY_S, Days
 
 import callboard
@@ -72,17 +72,6 @@ def engine(rig):
 
 def erase(engine, customer=ACME):
     return Erasure(engine.rig.store, customer).run(lambda _: None, 0)
-
-
-def before_write(monkeypatch, store, action):
-    write = store.apply_changes
-
-    def overtaken(*args, **options):
-        monkeypatch.setattr(store, "apply_changes", write)
-        action()
-        return write(*args, **options)
-
-    monkeypatch.setattr(store, "apply_changes", overtaken)
 
 
 # Purge

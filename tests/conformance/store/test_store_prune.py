@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import batchkit
+import pytest
+from customerkit import raw_rows
 from storekit import BOOM, Rig, ids
 
 from callboard.core.records import JobState, OutcomeKind
@@ -141,3 +144,27 @@ def test_pruning_leaves_what_sessions_hold(rig: Rig):
     prune(rig)
     assert (rig.store.sessions(), rig.store.counts()) == before
     assert rig.assign(session, 5).assigned == {session: 1}
+
+
+def test_ended_session_stays_as_long_as_its_finished_jobs(rig: Rig):
+    if rig.place.name in {"memory", "redis"}:
+        pytest.skip("only SQL keeps rows of ended sessions")
+    small, rows = rig.fresh(retention=KEEP), []
+    small.node("alive")
+    small.store.close_session(small.node("ended"))
+    for after_s in (90, 20):
+        small.clock.advance(after_s)
+        prune(small)
+        rows.append(sum(row.startswith("('callboard_sessions'") for row in raw_rows(small)))
+    assert (rows, len(small.store.sessions())) == ([2, 1], 1)
+
+
+def test_batch_loses_only_the_excess_each_time(rig: Rig):
+    small = rig.fresh(retention=KEEP)
+    names = batchkit.pushed(small, 8)
+    batchkit.drain(small, step=2)
+    small.clock.advance(1)
+    prune(small)
+    assert (prune(small), kept(small)) == (0, names[5:])
+    end(small, "z")
+    assert (prune(small), kept(small)) == (1, [*names[6:], "z"])

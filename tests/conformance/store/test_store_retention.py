@@ -19,6 +19,7 @@ from callboard.core.kv.values import Change, InList, Put
 from callboard.core.limits.stored_admission import put_ticket
 from callboard.core.monitoring.store_health import read_health
 from callboard.core.records import JobState, OutcomeKind, QueueLimits, Ticket
+from callboard.core.storage.prune_scan import PruneScan
 from callboard.core.storage.retention import RetentionRule, stored_ttl_s
 from callboard.core.storage.stored_retention import RETENTION, read_settings, set_rule
 from callboard.core.storage.unused_queues import drop_if_unused
@@ -222,3 +223,22 @@ def test_preview_counts_what_a_shorter_retention_then_deletes(rig):
         "completed and cancelled jobs of q beyond the newest 1, of 3 now"]
     leader.set(completed_s=60)
     assert leader.prune(1) == "cd"
+
+
+@callboard.job(name="retention.empty")
+def empty() -> None:
+    pass
+
+
+def test_pruning_names_the_workflows_whose_plans_may_go(rig: Rig):
+    durable, leader = Days(rig), Leader(rig)
+    leader.set(completed_s=20)
+    for name in ("old", "new"):
+        durable.queue.push(callboard.chain(empty.bind(), empty.bind()), id=name, result_ttl=1)
+        durable.work()
+        rig.clock.advance(11)
+    scan = PruneScan()
+    scan.settings = read_settings(rig.store)
+    rig.store.prune(rig.epoch, 100, scan)
+    assert [row.id for row in scan.finished.chosen if row.is_workflow] == ["old"]
+    assert rig.state("new") is JobState.COMPLETED
