@@ -85,12 +85,12 @@ def purge(store: JobStore, queue: str, tenant: str | None, on_progress: Progress
     debounced, unreadable = debounce.purge(store, queue, tenant)
     for primitive in PRIMITIVES.values():
         primitive.purge(store, queue, tenant)
-    processes = [job.id for job in _running(store, None) if job.id.startswith(CHILD)] if tenant is None else []
-    rows = store.purge(queue, on_progress, tenant=tenant, spared=set(map(flow_of, processes)))
+    children = [job.id for job in _running(store, None) if job.id.startswith(CHILD)] if tenant is None else []
+    rows = store.purge(queue, on_progress, tenant=tenant, spared=set(map(flow_of, children)))
     jobs = [job for job in _records(store, ids | _on_their_way(store, queue, tenant))
             if job.queue == queue and job.pushed_ms <= began_ms and not is_compensation(job.id, job.name)]
     done = _Recall(store, purges=True).run(jobs, sleep)
-    rows += _purge_emptied(store, queue, processes)
+    rows += _purge_emptied(store, queue, children)
     return Recalled(debounced + rows + done.purged, done.unconfirmed, unreadable)
 
 
@@ -130,7 +130,7 @@ def _admitted(store: KvStore, wanted: Callable[[KeySpec], bool]) -> set[str]:
 
 def _on_their_way(store: JobStore, queue: str, tenant: str | None) -> set[str]:
     """Return the ids of the jobs that were admitted, or are prefetched. A tenant's job is always admitted first."""
-    ids = _admitted(store, lambda about: about.queue == queue and tenant in {None, about.tenant and about.tenant.name})
+    ids = _admitted(store, lambda spec: spec.queue == queue and tenant in {None, spec.tenant and spec.tenant.name})
     if tenant is None:
         ids.update(job.id for job in _running(store, queue) if _is_prefetched(job))
     return ids
@@ -143,10 +143,10 @@ def _running(store: JobStore, queue: str | None) -> Iterator[JobRecord]:
         page = store.jobs(JobState.RUNNING, queue, PAGE_MAX, page[-1].id) if len(page) == PAGE_MAX else ()
 
 
-def _purge_emptied(store: JobStore, queue: str, processes: Sequence[str]) -> int:
+def _purge_emptied(store: JobStore, queue: str, children: Sequence[str]) -> int:
     """Delete the workflows that were spared for these running jobs, if the purge has reached those after all."""
-    kept = {flow_of(job.id) for job in _records(store, processes) if job.state is not JobState.FORGOTTEN}
-    flows = [job.id for job in _records(store, set(map(flow_of, processes)) - kept)
+    kept = {flow_of(job.id) for job in _records(store, children) if job.state is not JobState.FORGOTTEN}
+    flows = [job.id for job in _records(store, set(map(flow_of, children)) - kept)
              if job.queue == queue and not is_compensation(job.id, job.name)]
     purged = 0
     for part in in_parts(flows):
