@@ -48,15 +48,17 @@ TARGETS = {
     "backends/store/sql/operator.py": "_?purge.*", "backends/store/sql/prune.py": "(?!__).*",
     "backends/store/redis/operator.py": "erase|_?purge.*", "backends/store/redis/prune.py": "(?!__).*"}
 """The names of the functions to mutate, by file."""
-STORES = {"core/durable/restarts": "sqlite", "backends/store/sql": "sqlite", "backends/store/redis": "redis"}
-"""The store whose tests run for a file or folder. All other code is tested in memory."""
+STORES = {"backends/store/sql": "sqlite", "backends/store/redis": "redis"}
+"""The store whose tests run for a folder. All other code is tested in memory."""
 TESTS = ["tests/unit/core/durable/test_rewind.py",
          "tests/unit/core/storage", "tests/unit/core/workflows", "tests/unit/backends/test_result_files.py",
          "tests/unit/bootstrap/test_bulk.py", "tests/unit/bootstrap/test_restarted_approvals.py",
          "tests/unit/backends/durable/test_inbox_waits.py", "tests/conformance",
-         "tests/integration/store/sql/test_sql_completed_bytes.py", "tests/integration/store/redis/test_redis_memory.py"]
+         "tests/integration/store/sql/test_sql_completed_bytes.py",
+         "tests/integration/store/redis/test_redis_memory.py"]
 SUBJECTS = re.compile(r"tests/unit|eras|retention|prune|purge|restarts|rerun|fork|inbox|recalls|tags|large|approvals|"
-                      r"store_state\.py|batches_(finish|ids|operators|rows|results)|sql_r|completed_bytes|redis_memory")
+                      r"store_state\.py|batches_(finish|ids|operators|rows|results)|sql_r|completed_bytes|"
+                      r"redis_memory|kv.*sweep")
 SKIPPED_OPERATORS = ("string", "assignment", "number")
 TEST_MAX_S, MUTANT_MAX_S = 2.0, 5
 """In CPU seconds: the dearest test that is used, and the time after which a test counts as hanging."""
@@ -107,7 +109,7 @@ def _codes(code: CodeType) -> Iterator[CodeType]:
 
 
 def _store_of(path: str) -> str:
-    return next((store for prefix, store in STORES.items() if path.startswith(prefix)), "memory")
+    return STORES.get(path.rpartition("/")[0], "memory")
 
 
 def _runs_on(test: pytest.Item, store: str) -> bool:

@@ -172,14 +172,6 @@ def test_failed_job_keeps_its_messages_for_a_retry(engine, rig):
 # Expiry
 
 
-@pytest.mark.parametrize(("key", "age_s"), [("cart:1", 1), ("cart:$vip:1", 2), ("cart:$vip:7", 3), ("cart:$x", 1),
-                                            ("card:1", None)])
-def test_state_is_kept_by_its_own_rule_or_its_longest_prefix(key, age_s):
-    rules = {"cart:*": 1, "cart:$vip:*": 2, "cart:$vip:7": 3}
-    settings = RetentionSettings(keys={name: RetentionRule(state_s=one) for name, one in rules.items()})
-    assert settings.state_age_s(key) == age_s
-
-
 def test_state_that_is_saved_as_it_expires_stays(engine, rig, monkeypatch):
     def saved(text):
         engine.queue.push(save.bind(text), serial="cart")

@@ -242,3 +242,10 @@ def test_pruning_names_the_workflows_whose_plans_may_go(rig: Rig):
     rig.store.prune(rig.epoch, 100, scan)
     assert [row.id for row in scan.finished.chosen if row.is_workflow] == ["old"]
     assert rig.state("new") is JobState.COMPLETED
+
+
+def test_result_ttl_retains_only_a_completed_job(leader: Leader):
+    leader.set(completed_s=60, failed_s=60)
+    leader.run("a", result_ttl_s=stored_ttl_s(DAY_S))
+    leader.run("b", OutcomeKind.FAILED, result_ttl_s=stored_ttl_s(DAY_S))
+    assert (leader.prune(61, JobState.COMPLETED), leader.prune(0, JobState.FAILED)) == ("a", "")

@@ -100,3 +100,11 @@ def test_result_ttl_keeps_its_job_unless_it_is_a_default(ttl_s):
 def test_invalid_rule_is_refused(values, queue, key):
     with pytest.raises(InvalidArgument):
         check_rule(RetentionRule(**values), queue, key)
+
+
+@pytest.mark.parametrize(("key", "age_s"), [("cart:1", 1), ("cart:$vip:1", 2), ("cart:$vip:7", 3), ("cart:$x", 1),
+                                            ("card:1", None), ("cart:$vip:77", 2), ("cart:$vip:8", 4)])
+def test_state_is_kept_by_its_own_rule_or_its_longest_prefix(key, age_s):
+    rules = {"cart:*": 1, "cart:$vip:*": 2, "cart:$vip:7": 3, "cart:$vip:8*": 5, "cart:$vip:8": 4}
+    settings = RetentionSettings(keys={name: RetentionRule(state_s=one) for name, one in rules.items()})
+    assert settings.state_age_s(key) == age_s
