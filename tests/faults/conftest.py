@@ -47,7 +47,7 @@ def pytest_runtest_makereport(item, call):
 class Fleets:
     """Makes the fleets of one test: `fleet(*plants, kind="redis", slots=2, ...)`, see faultkit.Fleet.
 
-    On SQLite unless told. `cluster="etcd"` puts the election on that service, with `cluster_options` as for
+    SQLite is the default. `cluster="etcd"` puts the election on that service, with `cluster_options` as for
     faultclusters.Coordination.
     """
 

@@ -30,7 +30,7 @@ class Operation(NamedTuple):
 
 
 class Reader:
-    """The files of one folder, each line read once: tests look a hundred times a second, beside what they measure."""
+    """The files of one folder, each line read once: tests poll a hundred times a second, beside what they measure."""
 
     def __init__(self, folder) -> None:
         self._folder = folder

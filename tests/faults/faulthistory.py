@@ -163,7 +163,7 @@ class History:
 
     @functools.cached_property
     def called(self):
-        """The tokens whose job was called, though its child may have died before the job's first line."""
+        """The tokens whose job was called, though its worker process may have died before the job's first line."""
         lines = [line.split() for path in self._folder.glob("calls-*.txt") for line in path.read_text().splitlines()]
         return {(int(epoch), int(seq)) for _, _, epoch, seq, *_ in lines}
 
@@ -280,7 +280,7 @@ def read_evidence(folder, last_bytes=0):
             if last_bytes and (before := path.stat().st_size - last_bytes) > 0:
                 file.seek(before)
                 file.readline()  # the rest of one
-            whole = file.read().rpartition("\n")[0]  # a line that is just being written counts at the next look
+            whole = file.read().rpartition("\n")[0]  # a line that is just being written counts at the next read
         for line in whole.splitlines():
             what, job, epoch, seq, node, pid, at_s = line.split()
             key = job, (int(epoch), int(seq)), node, int(pid)

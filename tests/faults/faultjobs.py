@@ -32,9 +32,9 @@ def _record(what, kind="evidence"):
 
 
 def _record_calls():
-    """Note each call of a job before the child says of it that it begins.
+    """Record each call of a job before the worker process reports its start.
 
-    On a busy machine a child may stand still between that word and the job's first line, and die there. The job is
+    On a busy machine the process may stall between that report and the job's first line, and die there. The job is
     charged then without evidence of a start: this tells such a case from others.
     """
     real_begin = SharedState.begin
@@ -51,7 +51,7 @@ _record_calls()
 
 @contextlib.contextmanager
 def evidence():
-    """Note the start, and the end where the run got there."""
+    """Record the start, and the end where the run got there."""
     _record("start")
     yield
     _record("end")
@@ -77,7 +77,7 @@ def _is_first():
 
 
 def _node_pid():
-    """The node's process: the parent of the template, which is this child's parent."""
+    """The node's process: the parent of the fork server, which is this process's parent."""
     stat = Path(f"/proc/{os.getppid()}/stat").read_text()
     return int(stat.rpartition(")")[2].split()[1])
 
@@ -135,4 +135,4 @@ def kills_its_node(after: float) -> None:
     with evidence():
         time.sleep(after)
         os.kill(_node_pid(), signal.SIGKILL)
-        time.sleep(60.0)  # the template kills this process
+        time.sleep(60.0)  # the fork server kills this process

@@ -12,7 +12,7 @@ KEPT = [state for state in JobState if state is not JobState.FORGOTTEN]
 
 
 class StoreView:
-    """The same answers as StoreFile gives, by a client of its own; not of one instant, so look when nothing moves."""
+    """The same answers as StoreFile gives, by a client of its own; not of one instant, so read when nothing moves."""
 
     lands_late = True
 

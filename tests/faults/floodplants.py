@@ -27,7 +27,7 @@ def unbounded_mailbox():
 
 
 class Flood:
-    """Pushes told to one Dispatcher for as long as a file is there; the figures of it in another file."""
+    """Pushes sent to one Dispatcher for as long as a file is there; the figures of it in another file."""
 
     def __init__(self, actor, handled):
         name = os.environ["FAULT_NODE"]
@@ -57,7 +57,7 @@ class Flood:
         part.rename(self.figures)  # whole, or not there
 
     def burst(self, count):
-        """Tell that many."""
+        """Send that many."""
         for _ in range(count):
             self.number += 1
             try:

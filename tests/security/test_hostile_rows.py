@@ -84,10 +84,10 @@ def place(tmp_path):
 def spoil(db: sqlite3.Connection, job_id: str, column: str, sql: str, *values: object) -> None:
     """Set a column, named with its table, of one job."""
     table, _, column = column.partition(".")
-    ((pack,),) = db.execute("SELECT pack FROM callboard_packs WHERE id = ?", (job_id,))
+    ((batch,),) = db.execute("SELECT pack FROM callboard_packs WHERE id = ?", (job_id,))
     if table == "lives":
-        db.execute("INSERT OR IGNORE INTO callboard_lives (pack, place, due_ms) VALUES (?, 0, 1)", (pack,))
-    db.execute(f"UPDATE callboard_{table} SET {column} = {sql} WHERE pack = ?", (*values, pack))  # noqa: S608 - ours
+        db.execute("INSERT OR IGNORE INTO callboard_lives (pack, place, due_ms) VALUES (?, 0, 1)", (batch,))
+    db.execute(f"UPDATE callboard_{table} SET {column} = {sql} WHERE pack = ?", (*values, batch))  # noqa: S608 - ours
 
 
 class Planted:

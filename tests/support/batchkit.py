@@ -31,7 +31,7 @@ LETTERS = {JobState.DELAYED: "d", JobState.READY: "r", JobState.ASSIGNED: "a", J
 
 
 def counting_id(number: int, place: int = 0) -> str:
-    """That of a job of the pack with this number. Later packs have lower ids: no order may come from them."""
+    """That of a job of the batch with this number. Later batches have lower ids: no order may come from them."""
     return f"018bcfe56800f{16**15 - 1 - number:015x}{place:04x}"
 
 

@@ -136,7 +136,7 @@ class Place:
         self.folder = folder
         self.env = {key: value for key, value in os.environ.items()
                     if not key.startswith(("CALLBOARD_", "QUEUE_")) or key == "CALLBOARD_TEST_RUN"}
-        self.env |= {"NO_COLOR": "", "CALLBOARD_QUEUES": "default:2"}  # each slot's child costs time
+        self.env |= {"NO_COLOR": "", "CALLBOARD_QUEUES": "default:2"}  # each slot's worker process costs time
         (folder / "shop.py").write_text(JOBS)
 
     def run(self, *args: str, stdin: str | None = None, **env: str) -> Done:
@@ -173,7 +173,7 @@ class Place:
 
     @property
     def client(self) -> Client:
-        """A client in this process, for looks that are many."""
+        """A client in this process, for frequent reads."""
         return Client(f"sqlite:///{self.folder}/callboard.db")
 
     def status(self) -> dict[str, Any]:

@@ -223,7 +223,7 @@ def _serve(address: str) -> None:
 
 
 def _accept(waiting: selectors.BaseSelector, listening: socket.socket) -> socket.socket | None:
-    """Fork, and see to who asked; in the fork, return who did."""
+    """Fork for a client; in the fork, return that client."""
     asking, _ = listening.accept()
     pid = os.fork()
     if not pid:
@@ -242,7 +242,7 @@ def _accept(waiting: selectors.BaseSelector, listening: socket.socket) -> socket
 
 
 def _tell(asking: socket.socket, *numbers: int) -> None:
-    with suppress(BrokenPipeError):  # who asked has waited long enough
+    with suppress(BrokenPipeError):  # the client has waited long enough
         asking.sendall(f"{' '.join(map(str, numbers))}\n".encode())
 
 

@@ -34,12 +34,12 @@ def dispatches(rig: Rig, session, pool="q"):
 
 
 def leave(rig: Rig, session, most=1, name="q", pool=None) -> AssignReceipt:
-    """The leader waits, and leaves an order."""
+    """The leader waits, and leaves a dispatch rule."""
     rig.store.assign(rig.epoch, Plan())
     return rig.store.assign(rig.epoch, Plan(dispatch_rules=(DirectDispatch(session, pool or name, name, most),)))
 
 
 def waits(rig: Rig, job_id: str = "a", **options) -> None:
-    """The job is pushed, and no order gives it away."""
+    """The job is pushed, and no rule dispatches it."""
     assert rig.push(job_id, **options).new == 1
     assert rig.state(job_id) is not RUNNING

@@ -43,7 +43,7 @@ class Days:
         return next(iter(self.rig.take(self.session)), None)
 
     def execute(self, job: TakenJob) -> Outcome:
-        """Run its code; the store is not told how that ended."""
+        """Run its code; the outcome is not reported to the store."""
         with running_jobs_of(self.queue):
             runs = Runs(discard_event, lambda *_: None, reports_state=self.reports_state)
             ending, _ = execute(runs, job, boot_ns() / NS, 60.0)

@@ -41,7 +41,7 @@ class Program:
         return output
 
     def kill(self) -> None:
-        """kill -9: the program, its node, and the node's children."""
+        """kill -9: the program, its node, and the node's worker processes."""
         while left := self.left():
             for pid in left:
                 with suppress(ProcessLookupError):

@@ -37,7 +37,7 @@ def finds_pages() -> None:
 
 @callboard.job(limit="one", max_attempts=1)
 def by_turns(path: str) -> None:
-    """Notes when it begins and ends."""
+    """Records when it begins and ends."""
     with Path(path).open("a", encoding="utf-8") as file:
         file.write("+\n")
         file.flush()

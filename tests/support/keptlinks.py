@@ -89,7 +89,7 @@ class _Pool(Pool):
         return super().borrow(loan)
 
     def give_back(self, loan, *, sound: bool) -> None:
-        if not sound:  # what befell it has befallen those, too
+        if not sound:  # those have failed in the same way
             while self._kept:
                 number, other = self._kept.pop()
                 self._spared.discard(number)

@@ -81,7 +81,7 @@ class Line:
     """A proxy between clients and the server, which a test may cut.
 
     Attributes:
-        lose: cut when a client sends bytes that contain this: before they are handed on, or, with `after`, once the
+        lose: cut when a client sends bytes that contain this: before they are forwarded, or, with `after`, once the
             server's answer has come.
     """
 

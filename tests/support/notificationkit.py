@@ -43,7 +43,7 @@ def await_end(rig: Rig, job_id: str = "a") -> tuple[Ear, JobRecord | None]:
 
 
 def silent(rig: Rig, ear: Ear) -> bool:
-    """It has not been rung: a later ring, of another topic, has come."""
+    """No notification has come, although a later one of another topic has."""
     after = Ear(ear.store, "after")
     rig.store.notify("after")
     return after.wait_notified() and not ear.was_notified()

@@ -69,12 +69,12 @@ def unknown_job_is_released(patch: Patch) -> None:
 
 
 def leader_polls_once(patch: Patch) -> None:
-    """The leader does not look again once it has said that it waits."""
+    """The leader does not check again once it has said that it waits."""
     patch.setattr(Tx, "recheck", lambda _self: None)
 
 
 def the_ended_session_takes(patch: Patch) -> None:
-    """A take does not look whether its session lives."""
+    """A take does not check whether its session lives."""
     patch.setattr(Tx, "live_session", lambda _self, _session: "node")
 
 

@@ -26,5 +26,5 @@ def jobs_of(flow: str, *steps: StepPlan, **options: object) -> list[NewJob]:
 
 
 def settle(rig: Rig) -> int:
-    """The leader deals with all news; how many jobs became ready."""
+    """The leader processes the whole feed; return how many jobs became ready."""
     return workflows.settle(rig.store, rig.epoch, 500)

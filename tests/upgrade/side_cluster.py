@@ -82,7 +82,7 @@ class Cluster(ExitStack):
         program = _PRINTS_ITS_SOURCE if version == OLD else ()
         node = self.nodes[name] = NodeProcess(Path.cwd(), flags, self._env[version], program)
         self.callback(node.close)
-        if version == OLD:  # of its children, each job's result tells
+        if version == OLD:  # each job's result shows that of its worker process
             file = Path(node.wait_event("source", DEADLINE_S)["file"])
             assert file.is_relative_to(self._old_source), f"{name} runs {file}"
         node.wait_event("heartbeat.session_opened", DEADLINE_S)

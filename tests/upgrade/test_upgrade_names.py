@@ -55,7 +55,7 @@ def test_no_public_name_of_a_later_release_is_gone_or_takes_less(commit, source_
     released = json.loads(subprocess.run([sys.executable, HERE / "public_names.py"], stdout=subprocess.PIPE, check=True,
                                          env=os.environ | {"PYTHONPATH": str(source_of(commit))}).stdout)
     now, broken = public_names(), suite("test_released").broken
-    released.pop("$ callboard rerun STEP", None)  # it is given by its place, and only its variable was renamed
+    released.pop("$ callboard rerun STEP", None)  # it is given by position, and only its variable was renamed
     assert [what for name, old in released.items()
             for what in (broken(name, old, now[name]) if name in now else [f"{name} is gone"])] == []
 

@@ -75,12 +75,12 @@ class Work:
         eventually(lambda: state() == "delayed", DEADLINE_S, f"{job_id} sleeps")
 
     def run_plain_jobs(self):
-        """Single ones, and packs."""
+        """Single ones, and batches."""
         ids = []
         for by, worker in product(BOTH, self.cluster.workers):
-            single, *pack = names = [self.name("plain", by) for _ in range(4)]
+            single, *batch = names = [self.name("plain", by) for _ in range(4)]
             self.producers[by]("push", "echo", single, {}, {"queue": worker})
-            self.producers[by]("push_many", pack, worker)
+            self.producers[by]("push_many", batch, worker)
             self.results |= {name: [self.expect(name, worker), None] for name in names}
             ids += names
         self.finish(ids)

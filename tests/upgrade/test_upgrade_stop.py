@@ -191,7 +191,7 @@ def all_have_failed(client):
 
 
 def all_go_on(queue):
-    """Each that waited runs once, those of the key as their line went; each result that was kept is handed on."""
+    """Each that waited runs once, those of the key in wait list order; each result that was kept is passed on."""
     numbers = list(range(LINED, 0, -1))
     assert {one["queue"]: one["in_line"] for one in run_command("status")["queues"] if one["in_line"]} == {
         "keyed": LINED, "shared": LINED}

@@ -64,7 +64,7 @@ def lasting(line, answer, loose):
         return {key: answer[key] for key in OF_A_JOB}
     if line == "failed list":
         return [job for job in answer if job["id"] not in loose]
-    if line.startswith("jobs --state"):  # those that wait may be listed as their lines go
+    if line.startswith("jobs --state"):  # those that wait may be listed in wait list order
         return sorted(answer, key=lambda job: job["id"])
     if line != "status":
         return answer

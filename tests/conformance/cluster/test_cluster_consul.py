@@ -26,7 +26,7 @@ WAIT_S = 20.0
 
 
 class Site:
-    """An installation of the test's own on the shared Consul, and somebody else's hand in it."""
+    """An installation of the test's own on the shared Consul, and another client that changes it."""
 
     def __init__(self) -> None:
         self.name = f"test-{uuid4().hex}"
@@ -140,7 +140,7 @@ def term_session(site):
 
 
 def die(site, ttl_s: float) -> None:
-    """A node that is gone without a word."""
+    """A node that is gone without leaving the cluster."""
     a = site.open()
     a.campaign("A", ttl_s)
     a.acquire_lock("k", "one", ttl_s)

@@ -143,7 +143,7 @@ def test_a_term_that_was_never_granted_neither_renews_nor_resigns(rig: ClusterRi
 def test_leader_is_read_from_the_backend_and_not_cached(rig: ClusterRig):
     term = rig.a.campaign("A", 30.0)
     assert leads(rig.a, term)
-    assert rig.a.renew(term, rig.ttl_s)  # short only now, so that the look can't come too late
+    assert rig.a.renew(term, rig.ttl_s)  # short only now, so that the check can't come too late
     new = rig.win(rig.b, "B", 30.0)
     assert leads(rig.a, new)
     rig.b.resign(new)

@@ -28,7 +28,7 @@ def shift(cluster, kind: str, by_ms: int) -> None:
 
 
 def rewrite(cluster, kind: str, change) -> None:
-    """Give each note of a kind other data."""
+    """Give each entry of a kind other data."""
     write(cluster, *(Put(kind, entry.id, change(decode(entry.data)), position=entry.position)
                      for entry in entries_of(cluster, kind)))
 
@@ -45,7 +45,7 @@ def before_next_write(cluster, operation, link: str = "_kv") -> None:
     store.apply_changes = entry
 
 
-# Notes that are none of ours
+# Foreign entries
 
 
 SPOILERS = (
@@ -86,8 +86,8 @@ def test_nodes_that_cannot_be_ours_are_left_out(rig: ClusterRig):
     rig.a.register(info("good"), 100.0)
     hostile = (["", "b"], ["n", ""], ["x" * 300, "b"], ["n\n", "b"], ["n", "b", "\0"], ["n", "b", "h", -5],
                ["n", "b", "h", 5, "v", "s", 2**63 - 1], [5])
-    for number, told in enumerate(hostile):
-        described = encode([*told, *["n", "b", "h", 1, "v", "s", 1][len(told):]])
+    for number, fields in enumerate(hostile):
+        described = encode([*fields, *["n", "b", "h", 1, "v", "s", 1][len(fields):]])
         data = encode([100.0, rig.a._machine, described])
         write(rig.a, Put("member", str(number), data, position=100_000, from_now=True))
     assert rig.a.nodes() == (info("good"),)

@@ -89,7 +89,7 @@ def test_a_member_stays_one_past_its_ttl(pair, clock, monkeypatch):
     seen, registered, register = set(), [], a._backend().register
 
     class Pause(threading.Event):
-        """The member's pauses pass on the given clock; the other program looks at the end of each."""
+        """The member's pauses pass on the given clock; the other program checks at the end of each."""
 
         def wait(self, timeout):
             if clock.boot_s() > until_s:

@@ -129,7 +129,7 @@ def test_a_forked_child_has_connections_of_its_own(opened):
     assert cluster.leader() == term
 
 
-# Bells
+# Notifications
 
 
 @pytest.fixture(params=KINDS)
@@ -164,7 +164,7 @@ def test_resignation_just_before_close_still_notifies(unpolled):
     two.watch(hint.set)
     assert hint.wait(WAIT_S)
     for backend in (one, two):
-        backend.register(NodeInfo("n", "b"), 600.0)  # until all that is rung at first was heard
+        backend.register(NodeInfo("n", "b"), 600.0)  # until the initial notifications have arrived
     term = one.campaign("A", 600.0)
     eventually(lambda: two.leader() == term, WAIT_S, "it is seen")
     hint.clear()

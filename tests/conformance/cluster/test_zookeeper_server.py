@@ -138,14 +138,14 @@ def test_every_operation_detects_an_emptied_server_and_a_new_cluster_has_a_new_i
     assert new.campaign("C", 30.0).number > term.number
 
 
-def test_a_place_that_holds_something_else_is_refused(opened, address):
+def test_a_path_that_holds_something_else_is_refused(opened, address):
     with kit.another(address) as client:
         client.create(kit.base(address), b"somebody's")
     with pytest.raises(ClusterUnavailable, match="not a callboard cluster"):
         opened()
 
 
-def test_a_place_that_was_made_for_it_is_used(opened, address):
+def test_a_path_that_was_made_for_it_is_used(opened, address):
     with kit.another(address) as client:
         client.create(kit.base(address))
     assert opened().campaign("A", 30.0) is not None

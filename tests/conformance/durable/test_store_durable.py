@@ -218,7 +218,7 @@ def test_a_sleeper_holds_no_key(days: Days):
     assert days.result(other) == "rested"
 
 
-def test_an_event_may_come_first_also_to_a_job_of_a_pack(days: Days):
+def test_an_event_may_come_first_also_to_a_job_of_a_batch(days: Days):
     ids = days.queue.push_many([approve.bind() for _ in range(3)])
     assert days.queue.send(ids[1], "approved", None)
     assert days.work() == 3

@@ -138,10 +138,10 @@ def test_a_first_step_is_deleted_with_its_job(days):
     jobs = rig.run(days.session, len(ids))
     with jobs_come_from(rig.store):
         for job in jobs:
-            memory = StepHistory(job.id, job.token)
-            memory.read()
-            memory.add("first", b"\x01")
-            memory.write()
+            history = StepHistory(job.id, job.token)
+            history.read()
+            history.add("first", b"\x01")
+            history.write()
     rig.store.finish(days.session, [Outcome(job.held, OutcomeKind.COMPLETED) for job in jobs])
     for job_id in ids:
         assert (rig.record(job_id).attempts, list(load_history(rig.store, job_id))) == (1, ["first"])

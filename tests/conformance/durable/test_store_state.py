@@ -189,23 +189,23 @@ def test_states_of_one_finish_share_a_version_and_only_a_changed_one_is_refused(
     assert [days.queue.state(f"k{number}").get("sum") for number in range(keys)] == [12, None, *[12] * (keys - 2)]
 
 
-def test_a_follower_is_handed_what_it_would_read(days):
+def test_a_follower_receives_what_it_would_read(days):
     for tags in (["a"], ["a"], ["b"]):
         outcome = outcome_with_state(days, 5, tags=tags)
-        handed = state.for_follower(outcome.state, days.rig.store.finish(days.session, [outcome]).state_version, 0.0)
-        assert state.from_predecessor("sum", handed, 0.0) == state.load(days.rig.store, "next", "sum")
+        passed = state.for_follower(outcome.state, days.rig.store.finish(days.session, [outcome]).state_version, 0.0)
+        assert state.from_predecessor("sum", passed, 0.0) == state.load(days.rig.store, "next", "sum")
 
 
 @pytest.mark.parametrize(("age_s", "first_run", "runs"), [(-600, True, [5, 7, 7]), (1, True, [5, 7]),
                                                           (-600, False, [5, 7])], ids=["handed", "late", "rerun"])
-def test_a_handed_state_never_replaces_one_that_was_cleared(days, monkeypatch, age_s, first_run, runs):
+def test_a_passed_state_never_replaces_one_that_was_cleared(days, monkeypatch, age_s, first_run, runs):
     monkeypatch.setattr("callboard.backends.executors.runs.job_runner.is_fresh", lambda *_: True)  # by the rig's clock
     store, outcome = days.rig.store, outcome_with_state(days, 5)
     version = store.finish(days.session, [outcome]).state_version
-    handed = state.for_follower(outcome.state, version, boot_ns() / NS - age_s)
+    passed = state.for_follower(outcome.state, version, boot_ns() / NS - age_s)
     days.queue.push(add.bind(7))
     days.lead()
     state.forget(store, "sum")
-    Outbox(store, print).finish(days.session, [days.execute(days.take()._replace(state=handed, first_run=first_run))])
+    Outbox(store, print).finish(days.session, [days.execute(days.take()._replace(state=passed, first_run=first_run))])
     days.work(60)
     assert (days.queue.state("sum"), RUNS) == ({"sum": 7}, runs)

@@ -50,7 +50,7 @@ def test_lines_of_all_runs_are_kept_by_time_once_and_go_with_the_job(rig: Rig):
     assert rig.store.read_entries([InList(DATA, "a")]).entries == ((),)
 
 
-def test_jobs_of_a_pack_keep_their_own_lines_while_they_run_and_afterwards(rig: Rig):
+def test_jobs_of_a_batch_keep_their_own_lines_while_they_run_and_afterwards(rig: Rig):
     ids = Queue(rig.store, "memory://printed", "q").push_many(map(speaks.bind, range(6)))
     session = rig.node()
     runs = rig.run(session, 6)

@@ -78,7 +78,7 @@ def test_change_beyond_the_bounds_is_refused_and_writes_nothing(rig, change):
     assert names(rig, InList("a")) == []
 
 
-def test_a_line_is_read_by_place_and_then_by_id(rig):
+def test_a_list_is_read_by_position_and_then_by_id(rig):
     write(rig, *(Put("a", name, b"", "l", place) for name, place in {"z": -1, "b": 5, "a": 5, "B": 5, "c": 9}.items()),
           Put("a", "elsewhere", b"", "lines", 0))
     assert names(rig, InList("a", "l")) == ["z", "B", "a", "b", "c"]
@@ -104,7 +104,7 @@ def test_later_write_of_an_entry_wins(rig):
     assert ([entry.data for entry in found.entries[0]], found.lengths) == ([b"2", b"3"], {"two": 2})
 
 
-def test_places_count_from_the_stores_time_and_come_due(rig):
+def test_positions_count_from_the_stores_time_and_come_due(rig):
     applied = write(rig, Put("a", "lease", b"", position=5_000, from_now=True))
     assert read(rig, ByIds("a", ["lease"]))[0].position == applied.now_ms + 5_000
     holds = [Expect("a", "lease", applied.version, unexpired=True)]
@@ -248,7 +248,7 @@ def test_applied_change_notifies(rig):
     notified = threading.Event()
     subscription = rig.another().listen("nodes", notified.set)
     try:
-        for _ in range(round(WAIT_S / 0.2)):  # who has just begun to listen may miss a ring
+        for _ in range(round(WAIT_S / 0.2)):  # a new listener may miss a notification
             write(rig, notify=["nodes"])
             if notified.wait(0.2):
                 break

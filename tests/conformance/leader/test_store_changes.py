@@ -34,7 +34,7 @@ def begin(rig: Rig) -> tuple[SessionId, CachedSessions]:
 
 
 def order(rig: Rig, session: SessionId, **options: object) -> None:
-    """A push gives a job to the node, by an order of the leader that waits."""
+    """A push gives a job to the node, by a dispatch rule of the waiting leader."""
     rig.store.purge("q")
     with_order = Plan(dispatch_rules=(DirectDispatch(session, "q", "q", 5),))
     subscription = rig.store.subscribe_dispatch(session, "q", lambda _job: None)

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(params=CARRY_OUT)
 def rig(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Rig]:
-    """A rig on each store that carries orders out."""
+    """A rig on each store that has direct dispatch."""
     with ExitStack() as cleanup:
         found = rigs(CARRY_OUT[request.param], tmp_path, cleanup)
         assert found.store.characteristics.direct_dispatch

@@ -23,7 +23,7 @@ direct = suite("test_store_direct_dispatch")
 
 
 def check_a_new_leaders_wait_revives_no_order(rig: Rig) -> None:
-    """The epoch alone ends an order: here the next leader waits, and leaves those of the epoch before as they are."""
+    """The epoch alone ends a rule: here the next leader waits, and leaves those of the epoch before as they are."""
     session = rig.node()
     with dispatchkit.dispatches(rig, session):
         dispatchkit.leave(rig, session)
@@ -33,7 +33,7 @@ def check_a_new_leaders_wait_revives_no_order(rig: Rig) -> None:
 
 
 def ends(how: str):
-    """The order must end so."""
+    """The dispatch rule must end in this way."""
     return partial(direct.check_it_ends, how=how)
 
 

@@ -31,7 +31,7 @@ DIALECTS = {"postgresql": postgresql_dialect, "mariadb": mariadb_dialect, "mysql
 
 
 def check_a_new_leaders_wait_revives_no_order(rig: Rig) -> None:
-    """The epoch alone ends an order: here the next leader waits, and leaves those of the epoch before as they are."""
+    """The epoch alone ends a rule: here the next leader waits, and leaves those of the epoch before as they are."""
     session = rig.node()
     with dispatchkit.dispatches(rig, session), pytest.MonkeyPatch.context() as patch:
         dispatchkit.leave(rig, session)
@@ -66,7 +66,7 @@ def room_for_all(_kind: str, patch: Patch) -> None:
 
 
 def ends(how: str):
-    """The order must end so."""
+    """The dispatch rule must end in this way."""
     return partial(direct.check_it_ends, how=how)
 
 

@@ -12,7 +12,7 @@ from callboard.core.records import LeaderPoll, NewJob, ScheduleRow
 
 
 def poll(rig: Rig) -> LeaderPoll:
-    """One look of the leader."""
+    """One poll by the leader."""
     return rig.store.poll(rig.epoch)
 
 

@@ -31,7 +31,7 @@ UNROUTABLE_LIST = unroutable_list("q", NAME)
 
 
 def check_nobody_else_is_given_it(rig: Rig) -> None:
-    """The heart of it: shelved at no cost, out of what is ready, found by its name, given to whom the plan names."""
+    """An unroutable job is not charged and not ready; it is found by its name and assigned as the plan says."""
     rig.push("a")
     old = rig.node("old", known=("other",))
     rig.mark_unroutable(old, rig.get_one(old))

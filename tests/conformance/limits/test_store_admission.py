@@ -235,7 +235,7 @@ def test_simultaneous_jobs_are_admitted_in_push_order(rig: Rig, leader: Leader):
 
 
 def test_retried_job_is_not_admitted_before_its_failure_is_processed(rig: Rig, leader: Leader):
-    """Else that news would take the key from a job that runs."""
+    """Else that feed item would take the key from a job that runs."""
     rig.store.set_key("k", KeyLimit(running=2))
     rig.store.push([*limited("a"), *limited("late", keys=("other",), delay_s=1.0)])
     leader.settle()
@@ -250,7 +250,7 @@ def test_retried_job_is_not_admitted_before_its_failure_is_processed(rig: Rig, l
     assert (rig.state("a"), line_of(rig, "a")) == (S.READY, ADMITTED)
 
 
-def test_a_leader_rests_once_the_line_of_a_paused_queue_was_purged(rig: Rig, leader: Leader):
+def test_a_leader_rests_once_the_wait_list_of_a_paused_queue_was_purged(rig: Rig, leader: Leader):
     rig.store.set_paused("q", paused=True)
     rig.node()
     rig.store.push(limited("a", "b"))
@@ -310,7 +310,7 @@ def test_a_paused_queue_holds_no_key_that_others_wait_for(rig: Rig, leader: Lead
     assert (rig.state("p1"), line_of(rig, "p2")) == (S.READY, f"{KEY}k")
 
 
-def test_lines_are_read_in_their_order_and_a_new_leader_knows_them(rig: Rig):
+def test_wait_lists_are_read_in_their_order_and_a_new_leader_knows_them(rig: Rig):
     rig.store.push(limited("a", "b", "c", "d"))
     places = {"a": 3, "b": 1, "c": 2}
     steps = [step_of(rig, job_id, f"{KEY}x", place) for job_id, place in places.items()]
@@ -323,7 +323,7 @@ def test_lines_are_read_in_their_order_and_a_new_leader_knows_them(rig: Rig):
     assert rig.store.key_limits() == view.keys
 
 
-def test_an_id_that_was_purged_and_is_pushed_again_stands_in_its_new_line_alone(rig: Rig):
+def test_an_id_that_was_purged_and_is_pushed_again_stands_in_its_new_wait_list_alone(rig: Rig):
     rig.store.push(limited("a"))
     advance(rig, step_of(rig, "a", f"{KEY}old", 1))
     old = step_of(rig, "a", ADMITTED)

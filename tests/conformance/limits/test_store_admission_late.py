@@ -93,7 +93,7 @@ def test_refused_change_does_not_count_as_applied(rig: Rig):
 
 
 def check_stale_feed_and_poll_do_not_admit_two(rig: Rig) -> None:
-    """It failed and was retried, which is not heard yet when the leader looks who holds keys and does not run."""
+    """It failed and was retried, but the leader checks for idle key holders before it reads that feed item."""
     leader = Leader(rig)
     rig.store.push([*limited("a"), *limited("late", keys=("other",), delay_s=1.0)])
     leader.settle()

@@ -67,7 +67,7 @@ def test_sleeper_with_a_lost_feed_item_is_found_by_polling_and_can_be_woken(rig:
     assert days.work(CHECK_S) + days.work(2) == 1
 
 
-def test_a_round_reads_all_its_lines_in_one_request(rig: Rig, monkeypatch):
+def test_a_round_reads_all_its_wait_lists_in_one_request(rig: Rig, monkeypatch):
     rig.store.push([one for key in range(30) for one in limited(f"a{key}", f"b{key}", keys=(f"k{key}",))])
     reads, lines = [], rig.store.read_wait_lists
     monkeypatch.setattr(rig.store, "read_wait_lists",

@@ -21,7 +21,7 @@ KEYED = pack_key_spec(KeySpec("q", ("k",), None, 0))
 
 
 def where(rig: Rig, job_id: str) -> tuple[str, int]:
-    """Its line, and when it is due."""
+    """Return the job's wait list and due time."""
     found = rig.record(job_id)
     assert not found.list_name or found.state is state_in(found.list_name)
     assert not found.list_name or job_id in [one.id
@@ -30,7 +30,7 @@ def where(rig: Rig, job_id: str) -> tuple[str, int]:
     return found.list_name, found.due_ms
 
 
-def test_a_new_job_stands_in_the_line_of_what_it_waits_for(rig: Rig):
+def test_a_new_job_stands_in_the_wait_list_of_what_it_waits_for(rig: Rig):
     now_ms = rig.store.store_now_ms()
     rig.store.push([job("ready"), job("later", delay_s=5.0), job("f", name=FLOW_NAME), job("f~a", waits=True),
                     job("f~b", gate=KEYED), job("keyed", gate=KEYED), job("both", gate=KEYED, delay_s=5.0)])
@@ -41,7 +41,7 @@ def test_a_new_job_stands_in_the_line_of_what_it_waits_for(rig: Rig):
     assert {rig.record(one).name for one in ("f~a", "keyed")} == {rig.record("keyed").stored_name} == {"app.work"}
 
 
-def test_a_job_that_is_held_or_has_ended_stands_in_no_line(rig: Rig):
+def test_a_job_that_is_held_or_has_ended_stands_in_no_wait_list(rig: Rig):
     rig.push("a")
     now_ms, session = rig.store.store_now_ms(), rig.node()
     found = rig.run_one(session)
@@ -69,7 +69,7 @@ def test_step_with_keys_requests_admission_once_despite_repeated_starts(rig: Rig
     assert rig.store.apply_changes(begin, rig.epoch).done == (False,)
 
 
-def test_lines_whose_names_differ_in_a_space_or_a_case_are_not_one(rig: Rig):
+def test_wait_lists_whose_names_differ_in_a_space_or_a_case_are_not_one(rig: Rig):
     names = ["acme", "Acme", "acme x", "äcme", "a" * 100]
     rig.store.push([job(f"j{n}", gate=pack_key_spec(KeySpec("q", (), Tenant(name), 0)))
                     for n, name in enumerate(names)])

@@ -86,10 +86,10 @@ class Relay:
     def store_steps(self, jobs, last_data=b"last"):
         """Return for each job True, or the class of its error."""
         def write(taken, data):
-            memory = StepHistory(taken.id, taken.token)
-            memory.read()
-            memory.add("step", data)
-            memory.write()
+            history = StepHistory(taken.id, taken.token)
+            history.read()
+            history.add("step", data)
+            history.write()
             return load_history(self.rig.store, taken.id)["step"] == data
 
         self.hold_first("apply_changes")

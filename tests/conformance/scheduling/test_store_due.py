@@ -70,7 +70,7 @@ def test_many_queues_have_their_turns(rig: Rig):
     assert [rig.counts(f"q{number}").ready for number in range(8)] == [10 + number for number in range(8)]
 
 
-def test_a_promoted_job_has_its_place_by_when_it_was_due(rig: Rig):
+def test_a_promoted_job_has_its_position_by_when_it_was_due(rig: Rig):
     rig.push("later", delay_s=5.0)
     rig.clock.advance(3.0)
     rig.push("sooner")

@@ -58,7 +58,7 @@ def test_unreadable_entry_is_reported_and_hides_no_other(rig: Rig):
     {"missed": "all"}, {"window_s": 1.0}, {"program": "shop"}, {"job": replace(TEMPLATE, body=b"\xc0")},
     {"job": replace(TEMPLATE, priority=1)},
 ], ids=str)
-def test_a_change_beside_its_line_loses_no_tick(rig: Rig, change: dict[str, object]):
+def test_a_change_beside_its_cron_expression_loses_no_tick(rig: Rig, change: dict[str, object]):
     rig.store.put_schedule(ROW)
     changed = ROW._replace(**change)
     rig.store.put_schedule(changed._replace(last_tick_ms=5_000))
@@ -66,7 +66,7 @@ def test_a_change_beside_its_line_loses_no_tick(rig: Rig, change: dict[str, obje
 
 
 @pytest.mark.parametrize("change", [{"cron": "0 4 * * *"}, {"timezone": "UTC"}], ids=str)
-def test_an_entry_with_another_line_starts_from_the_new_ones_tick(rig: Rig, change: dict[str, object]):
+def test_an_entry_with_another_expression_starts_from_the_new_ones_tick(rig: Rig, change: dict[str, object]):
     rig.store.put_schedule(ROW)
     fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, [])
     changed = ROW._replace(last_tick_ms=5_000, **change)

@@ -71,7 +71,7 @@ class ModelJob:
 
     @property
     def place(self) -> tuple[int, int]:
-        """Its place in its queue."""
+        """Its position in its queue."""
         return (self.rank, self.order)
 
     def leave(self, state: JobState) -> None:
@@ -117,7 +117,7 @@ class Model:
         return round(self.clock.wall_s() * 1000)
 
     def of(self, *states: JobState, queue: str | None = None) -> list[ModelJob]:
-        """Jobs of these states, by place."""
+        """Jobs of these states, by position."""
         found = [job for job in self.jobs.values() if job.state in states and queue in {None, job.new.queue}]
         return sorted(found, key=lambda job: job.place)
 
@@ -167,13 +167,13 @@ class Model:
         self.finish_as(job, JobState.CANCELLED)
 
     def due(self, job: ModelJob, delay_s: float = 0.0, *, woken: bool = False) -> None:
-        """A job is due so much later, and has its place by that."""
+        """A job is due so much later, and is positioned by its due time."""
         job.due_ms = self.now_ms + round(delay_s * 1000)
         job.woken = woken
         job.rank = self.rank(job.new, job.due_ms, job.pushed_ms if woken else None)
 
     def rank(self, job: NewJob, due_ms: int, woken_pushed_ms: int | None = None) -> int:
-        """A job's place in its queue."""
+        """A job's position in its queue."""
         aging_s = self.limits.get(job.queue, QueueLimits()).aging_s
         aging_ms = round((STRICT_S if aging_s is None else aging_s) * 1000)
         since_ms = due_ms if woken_pushed_ms is None else min(woken_pushed_ms, due_ms - aging_ms // 2)

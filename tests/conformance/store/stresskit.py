@@ -1,4 +1,4 @@
-"""Many clients of one store at the same time, each with its own part: what they were told, and whether it fits."""
+"""Many clients of one store at the same time, each with its own role, and checks of the replies they got."""
 
 from __future__ import annotations
 
@@ -146,7 +146,7 @@ class Crowd:
         self.over.wait(0.002)
 
     def node(self, store: JobStore, rng: random.Random, name: str) -> None:
-        """Take, mark, and finish some: the rest stays for the end of the session, or is handed out again."""
+        """Take, mark, and finish some: the rest stays for the end of the session, or is assigned again."""
         session = store.open_session(info(name), 5.0, pools(*QUEUES, capacity=CAPACITY))
         mine: list[TakenJob] = []
         while not self.over.is_set():
@@ -155,7 +155,7 @@ class Crowd:
             mine += fresh
             if not mine:
                 self.over.wait(0.002)
-            marks = rng.choice((0.0, 0.3, 0.9))  # a mark cuts a hand
+            marks = rng.choice((0.0, 0.3, 0.9))  # a mark splits an assignment
             refused = store.mark_started(session, [held(one) for one in mine if rng.random() < marks])
             mine = [one for one in mine if held(one) not in refused]
             if rng.random() < 0.3:

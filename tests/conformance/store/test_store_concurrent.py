@@ -186,7 +186,7 @@ def test_a_large_batch_holds_nothing_while_it_waits_for_a_job(side_by_side: Rig)
     check_a_large_batch_holds_nothing_while_it_waits_for_a_job(side_by_side)
 
 
-# Pushing and bells ----------------------------------------------------------------------------------------------------
+# Pushes and notifications ---------------------------------------------------------------------------------------------
 
 
 def check_a_push_waits_for_the_key_that_another_is_taking(rig: Rig) -> None:
@@ -216,7 +216,7 @@ def check_a_job_that_is_given_away_as_it_expires_keeps_its_key(rig: Rig) -> None
 
     def push() -> None:
         rig.clock.advance(0.1)
-        # is told to push again, if it does not wait that long
+        # is asked to push again, if it does not wait that long
         operation = Background(lambda: other.push([job("b", unique="k")]))
         assert operation.is_done(WAIT_S)
 

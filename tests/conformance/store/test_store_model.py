@@ -267,7 +267,7 @@ class Operations(OperatorOperations, RuleBasedStateMachine):
             self.model.take(one)
 
     def check_taken(self, taken: Sequence[TakenJob], expected: list[ModelJob]) -> None:
-        """Exactly these jobs were taken, with what a child needs."""
+        """Exactly these jobs were taken, with what a worker process needs."""
         got = {one.id: (one.token, one.step, one.losses, one.attempt, one.queue, one.doubts, one.at_most_once, one.body)
                for one in taken}
         assert len(got) == len(taken)

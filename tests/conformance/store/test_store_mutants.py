@@ -151,7 +151,7 @@ def strand(table: Table, session: SessionRow) -> Released:
 
 
 def assigned_to_the_dead(patch: Patch) -> None:
-    """Assigning does not look whether the session lives."""
+    """Assigning does not check whether the session lives."""
     end = Table.end
 
     def mutant(self: Table, session: SessionRow, now_ms: int, node_lost: bytes) -> Released:
@@ -223,7 +223,7 @@ def sql_no_epoch_check(patch: Patch) -> None:
 
 
 def sql_match_by_id_only(patch: Patch) -> None:
-    """As on memory."""
+    """As on the memory store."""
     match_by_id_only(patch, SqlStore)
 
 

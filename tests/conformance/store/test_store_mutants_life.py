@@ -81,7 +81,7 @@ def once_not_checked(patch: Patch) -> None:
 
 
 def results_before_tokens(patch: Patch) -> None:
-    """A finish writes its result, then looks whether it is stale."""
+    """A finish writes its result, then checks whether it is stale."""
     finish = MemoryStore.finish
 
     def mutant(self: MemoryStore, session: Any, outcomes: Any) -> Any:
@@ -103,7 +103,7 @@ def results_never_end(patch: Patch) -> None:
 
 
 def nobody_is_awaited(patch: Patch) -> None:
-    """No end rings."""
+    """A job's end notifies nobody."""
     patch.setattr(MemoryStore, "await_end", MemoryStore.job)
 
 
@@ -162,7 +162,7 @@ def expiry_not_checked(patch: Patch) -> None:
 
 
 def failed_steps_expire(patch: Patch) -> None:
-    """Expiry does not look at the step."""
+    """Expiry ignores the step."""
     patch.setattr(JobRow, "expired", lambda self, now_ms: (self.expires_ms or now_ms + 1) <= now_ms)
 
 

@@ -68,7 +68,7 @@ def fence_read_without_a_lock(patch: Patch) -> None:
 
 
 def fence_read_in_a_transaction_of_its_own(patch: Patch) -> None:
-    """Look who leads, then act."""
+    """Check who leads, then act."""
     edited("store.row_share", "LOCK IN SHARE MODE", "", patch)
     check_then_write(patch)
 
@@ -119,7 +119,7 @@ def tokens_in_the_rows_order(patch: Patch) -> None:
 
 
 def keys_checked_before(patch: Patch) -> None:
-    """Look whether the key is free, then write: nothing decides between two who looked at once."""
+    """Check whether the key is free, then write: nothing decides between two concurrent checks."""
     take_key = producer.take_key
 
     def mutant(tx: Tx, key: str, job_id: str, until_ms: int | None) -> str:
@@ -136,7 +136,7 @@ def finish_without_a_lock(patch: Patch) -> None:
 
 
 def rescue_without_a_lock(patch: Patch) -> None:
-    """The hands of a session that ends are read, and released later."""
+    """The assignments of a session that ends are read, and released later."""
     edited("finding.lock_hands_of", "FOR UPDATE", "", patch)
 
 
@@ -151,12 +151,12 @@ def flagged_range_stays_plain(patch: Patch) -> None:
 
 
 def range_plain_despite_history(patch: Patch) -> None:
-    """An assign does not look into `lives`."""
+    """An assign does not read `lives`."""
     edited("leader.hold", " AND l.pack IS NULL", "", patch)
 
 
 def depth_not_serialised(patch: Patch) -> None:
-    """Two pushes look at the depth at once."""
+    """Two pushes check the depth at once."""
     edited("producer.lock_queues", "FOR UPDATE", "", patch)
 
 
@@ -173,7 +173,7 @@ def notification_lost(patch: Patch) -> None:
 
 
 def expired_jobs_given(patch: Patch) -> None:
-    """An assign does not look whether a job has expired."""
+    """An assign does not check whether a job has expired."""
     edited("leader.next_expiry", "kind = 'expires'", "kind = 'none'", patch)
 
 

@@ -58,7 +58,7 @@ def fence_read_without_a_lock(patch: Patch) -> None:
 
 
 def fence_read_in_a_transaction_of_its_own(patch: Patch) -> None:
-    """Look who leads, then act."""
+    """Check who leads, then act."""
     edited("store.row_share", "FOR SHARE", "", patch)
     check_then_write(patch)
 
@@ -103,7 +103,7 @@ def tokens_not_drawn_in_the_jobs_order(patch: Patch) -> None:
 
 
 def keys_checked_before(patch: Patch) -> None:
-    """Look whether the key is free, then write: nothing decides between two who looked at once."""
+    """Check whether the key is free, then write: nothing decides between two concurrent checks."""
     edited("producer.take_key", "ON CONFLICT", "--", patch)
     statements: Any = postgresql_dialect().statements
     patch.setitem(statements, "producer.take_key",
@@ -129,17 +129,17 @@ def flagged_range_stays_plain(patch: Patch) -> None:
 
 
 def range_plain_despite_history(patch: Patch) -> None:
-    """An assign does not look into `lives`."""
+    """An assign does not read `lives`."""
     edited("leader.hold", "ELSE 0", "ELSE t.plain", patch)
 
 
 def rescue_without_a_lock(patch: Patch) -> None:
-    """The hands of a session that ends are read, and released later."""
+    """The assignments of a session that ends are read, and released later."""
     edited("finding.lock_hands_of", "FOR UPDATE", "", patch)
 
 
 def depth_not_serialised(patch: Patch) -> None:
-    """Two pushes look at the depth at once."""
+    """Two pushes check the depth at once."""
     edited("producer.lock_queues", "FOR NO KEY UPDATE", "", patch)
 
 

@@ -66,7 +66,7 @@ def fence_read_in_a_call_of_its_own(patch: Patch) -> None:
 
 
 def unique_checked_before_the_insert(patch: Patch) -> None:
-    """The unique key is looked up first, and the script looks no more."""
+    """The unique key is looked up first, and the script does not check it again."""
     push = RedisStore.push
 
     def mutant(self: RedisStore, jobs: Any) -> PushReceipt:

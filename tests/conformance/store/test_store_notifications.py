@@ -12,7 +12,7 @@ from storekit import BOOM, WAIT_S, Rig, pools
 
 from callboard.core.records import Assignment, Desired, OutcomeKind, Plan
 
-# Ringing and listening ------------------------------------------------------------------------------------------------
+# Notifying and listening ----------------------------------------------------------------------------------------------
 
 
 def test_listener_is_notified_by_another_client(rig: Rig):
@@ -113,7 +113,7 @@ def test_notify_never_raises(rig: Rig):
 
 
 def test_forked_child_sends_and_receives_notifications(rig: Rig):
-    """Also one that was forked while its parent rang, with locks held that nobody lets go of in the child."""
+    """Also one that was forked while its parent notified, with locks held that nobody releases in the child."""
     store, stop = rig.store, threading.Event()
     question, answer = ("session-1", "session-2") if rig.place.shared else ("session-2", "session-2")
     store.listen("session-1", lambda: store.notify("session-2"))

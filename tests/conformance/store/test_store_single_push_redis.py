@@ -97,7 +97,7 @@ PLACES = {
     "bounds of its own": (deep(3), True),
     "full": (deep(2), False),
 }
-"""By place: what is there before, and whether the quick way does it."""
+"""By case: the prior state, and whether the fast path applies."""
 
 
 @pytest.fixture

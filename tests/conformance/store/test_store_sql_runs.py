@@ -185,7 +185,7 @@ def check_assign_waits_for_the_first_range(rig: Rig) -> None:
 def check_a_leader_that_passed_a_job_by_does_not_sleep(rig: Rig) -> None:
     session, other = rig.node(), rig.another()
     rig.push("a")
-    rig.store.assign(rig.epoch, Plan())  # it has seen the job, and is not rung for it again
+    rig.store.assign(rig.epoch, Plan())  # it has seen the job, and is not notified of it again
     before, ear = Ear(rig.store, "leader"), []
     was_notified(rig, before)
 
@@ -313,8 +313,8 @@ def test_races(server: Rig, check: Any):
 
 @pytest.mark.parametrize("server", [name for name in SERVERS if name == "postgresql"], indirect=True)
 @pytest.mark.parametrize("kind", [OutcomeKind.COMPLETED, OutcomeKind.FAILED])
-def test_a_finish_between_two_marks_of_its_pack_is_not_undone(server: Rig, kind: OutcomeKind,
-                                                              monkeypatch: pytest.MonkeyPatch):
+def test_a_finish_between_two_marks_of_its_batch_is_not_undone(server: Rig, kind: OutcomeKind,
+                                                               monkeypatch: pytest.MonkeyPatch):
     """It would hold the run that the first mark has cut, and the second mark the piece: a deadlock."""
     session, first, second, all_ids = server.node(), server.another(), server.another(), pushed(server, 6)
     jobs, read, late = give(server, session, 6), JobLocks.attempt, []
@@ -337,7 +337,7 @@ def test_a_finish_between_two_marks_of_its_pack_is_not_undone(server: Rig, kind:
 
 
 @pytest.mark.slow
-def test_no_job_of_a_pack_is_lost_or_doubled_in_a_crowd(server: Rig):
+def test_no_job_of_a_batch_is_lost_or_doubled_in_a_crowd(server: Rig):
     session, epoch, over = server.node(capacity=40), server.epoch, threading.Event()
     all_ids = [one for number in range(4) for one in pushed(server, 100, number)]
     completed: list[str] = []

@@ -42,7 +42,7 @@ def adds() -> None:
 
 
 class Counted:
-    """A store that notes what is asked of it, and how many jobs and notes it answers with."""
+    """A store that records its calls, and how many jobs and entries it returns."""
 
     def __init__(self, store) -> None:
         self._store, self.calls, self.rows = store, Counter(), 0
@@ -101,7 +101,7 @@ def test_a_workflow_and_its_jobs_are_found_also_those_that_are_added(days: Days)
         days.queue.push(Workflow().add("a", plain.bind()).add("b", charge.bind(customer=result("a"))))
 
 
-def test_jobs_with_tags_of_their_arguments_share_a_pack(days: Days):
+def test_jobs_with_tags_of_their_arguments_share_a_batch(days: Days):
     ids = days.queue.push_many(map(charge.bind, range(3)))
     assert len({job_id[:-4] for job_id in ids}) == 1
     assert [days.queue.job(job_id).tags for job_id in ids] == [(f"customer:{n}", "billing") for n in range(3)]

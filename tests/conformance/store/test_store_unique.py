@@ -127,7 +127,7 @@ def fail_and_forget(rig: Rig) -> None:
 
 
 def expire(rig: Rig) -> None:
-    """Its time is up, and no leader has looked since."""
+    """Its time is up, and no leader has polled since."""
     rig.clock.advance(50.0)
 
 

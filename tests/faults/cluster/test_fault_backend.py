@@ -53,7 +53,7 @@ class Outage:
 
 def newest(nodes):
     """The last assignment that the store has accepted, and how many jobs wait for one."""
-    first, rows = nodes.file.rows().values(), nodes.file.rows().values()  # a job that is given back hides from one look
+    first, rows = nodes.file.rows().values(), nodes.file.rows().values()  # a job that is given back hides from one read
     return max(row.token[::-1] for row in [*first, *rows] if row.token), sum(row.state == READY for row in rows)
 
 

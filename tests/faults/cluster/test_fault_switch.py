@@ -63,7 +63,7 @@ class Installation:
         return found().answered_s - asked_s
 
     def refused(self, nodes, since_s=0.0):
-        """Wait until one of them was told that the store obeys another cluster, and what to do; none of them leads."""
+        """Wait until one of them learns that the store obeys another cluster, and what to do; none of them leads."""
         labels = {node.label for node in nodes}
 
         def reported():

@@ -26,11 +26,11 @@ class Load:
 
 STARTING = 0.1
 RECENT_BYTES = 4_000
-"""Of a node's evidence: what its children do now is in its last lines."""
+"""Of a node's evidence: what its worker processes do now is in its last lines."""
 
 
 class Killer:
-    """Kills nodes and children on time until all of its kills are done, as many of each."""
+    """Kills nodes and worker processes on time until all of its kills are done, as many of each."""
 
     def __init__(self, fleet, load) -> None:
         self.fleet = fleet
@@ -41,7 +41,7 @@ class Killer:
         self.children = []
 
     def done(self):
-        """Do what is due; whether all was done, or there is nothing left to kill a child in."""
+        """Do what is due; whether all was done, or there is nothing left to kill a worker process in."""
         if boot_s() >= self.next_child_s and self._kill_child():
             self.next_child_s = boot_s() + self.load.child_every_s
         if self.left and boot_s() >= self.next_node_s:
@@ -65,7 +65,7 @@ class Killer:
         fleet.start(node.name if same_name else f"{node.name}x", ready=False)
 
     def _kill_child(self):
-        """Kill a child inside of a job: that job is an attempt, nothing else is touched.
+        """Kill a worker process within a job: that job is an attempt, nothing else is touched.
 
         It is stopped and checked again first: on a busy machine a job ends between a check and a kill.
         """

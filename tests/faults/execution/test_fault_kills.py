@@ -1,4 +1,4 @@
-"""G2, G3: nodes and children are killed -9 under load: every job runs, repeats are explained, charges are exact."""
+"""G2, G3: kill -9 of nodes and worker processes under load: all jobs run, repeats are explained, charges exact."""
 
 
 import faultjobs
@@ -29,7 +29,7 @@ def run_under_kills(fleet, load):
     names = [f"n{number}" for number in range(load.nodes)]
     fleet.start_all(*names)
     ids = []
-    for start in range(0, load.jobs, TOGETHER):  # two packs, then jobs with ids of their own, which make none
+    for start in range(0, load.jobs, TOGETHER):  # two batches, then jobs with ids of their own, which make none
         own = [f"own-{number}" for number in range(start, min(start + TOGETHER, load.jobs))]
         ids += fleet.queue.push_many((faultjobs.work.bind(load.seconds) for _ in own),
                                      ids=own if start // TOGETHER % 3 == 2 else None)
@@ -71,7 +71,7 @@ def test_nodes_killed_under_load_lose_nothing_and_charge_exactly(fleet, caught, 
 
 
 @on_short_stores
-def test_children_and_nodes_killed_under_load(fleet, kind):
+def test_worker_processes_and_nodes_killed_under_load(fleet, kind):
     history, killer = run_under_kills(fleet(kind=kind, slots=CHILDREN.slots), CHILDREN)
     bit(len(killer.children) >= CHILDREN.kills, "hardly a child was killed")
     attempts = sum(row.attempts - 1 for row in history.rows.values())
@@ -100,7 +100,7 @@ def test_untaken_jobs_of_a_dead_node_are_not_charged(fleet, caught):
         nodes = fleet(mutant, slots=4, session_ttl_s=4.0)
         nodes.start_all("n1", "n2")
         follower = next(node for node in nodes.nodes.values() if node is not nodes.leader())
-        # A leader that looked before it was a member suspects it, until its next beat.
+        # A leader that polled before it was a member suspects it, until its next beat.
         eventually(lambda: all(view.counter > 1 for view in nodes.queue.store.sessions()), 20, "both have beaten")
         death = nodes.kill(follower)
         ids = nodes.queue.push_many(faultjobs.work.bind(0.2) for _ in range(20))

@@ -49,7 +49,7 @@ class Supervised:
             self.fleet.bury(node)
             self.fleet.start(name, ready=False)
         ended = self.fleet.file.unfinished() == 0
-        runs_of = self.fleet.history().by_job if dead or ended else {}  # thousands of lines: not at each look
+        runs_of = self.fleet.history().by_job if dead or ended else {}  # thousands of lines: not at each poll
         for job, most in zip(poisons, RUNS_MAX, strict=False):
             runs = runs_of.get(job, [])
             if len(runs) > most:
@@ -101,7 +101,7 @@ def check_poison(history, kills_node, kills_process):
 
 
 def died_of(history, label):
-    """When a node told of its children's deaths: a run that was killed has no end of its own."""
+    """When a node logged its worker processes' deaths: a run that was killed has no end of its own."""
     to_boot_s = boot_s() - time.time()
     return {event["pid"]: datetime.fromisoformat(event["time"]).timestamp() + to_boot_s
             for event in history.events if event["label"] == label and event.get("event") in DEATHS}

@@ -75,7 +75,7 @@ class Round:
     def _until_its_session_is_over(self):
         """Return the jobs that the node held when it stopped, and all that was assigned to it meanwhile."""
         fleet, held = self.fleet, [self.fleet.file.held_by(self.node)]
-        self._touch("first")  # what its children end from now on is for a node that stands still
+        self._touch("first")  # from now on its worker processes report to a stopped node
 
         def over():
             held.append(fleet.file.held_by(self.node))

@@ -26,7 +26,7 @@ POLL_S = 0.02
 
 
 class Watch:
-    """Looks at sessions' counters and at a node's memory while the flood lasts."""
+    """Samples sessions' counters and a node's memory while the flood lasts."""
 
     def __init__(self, made, node):
         self.made, self.node = made, node
@@ -35,7 +35,7 @@ class Watch:
         self.intervals_s = []
 
     def sample(self):
-        """One look."""
+        """Take one sample."""
         now_s = boot_s()
         for view in self.made.queue.store.sessions():
             at_s, last = self.moved.setdefault(view.session, (now_s, view.counter))
@@ -45,7 +45,7 @@ class Watch:
         self.most = max(self.most, rss_kib(self.node.pid))
 
     def until(self, end_s):
-        """Look until then."""
+        """Sample until then."""
         while boot_s() < end_s:
             self.sample()
             time.sleep(POLL_S)  # how fine the figures are, not a wait for something
@@ -58,7 +58,7 @@ class Watch:
 
 
 def stop_children(node):
-    """SIGSTOP the children of a node's pool; their pids."""
+    """SIGSTOP the worker processes of a node's pool; their pids."""
     _, template, *_ = family(node.pid)
     _, *children = family(template)
     assert all(halt(pid) for pid in children), "the worker's children have stopped"
@@ -66,7 +66,7 @@ def stop_children(node):
 
 
 def flood(made, kind):
-    """The flood; from half time on the leader's children stand still."""
+    """The flood; from half time on the leader's worker processes stand still."""
     made.start_all("n1")
     node, epoch = made.leader(), made.queue.store.fence().epoch
     made.start_all("n2")

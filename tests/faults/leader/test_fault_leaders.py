@@ -16,7 +16,7 @@ LATER_S = 1.0
 """The time that a failover may take beyond the granted ttl."""
 LEFT_TTL_S = TTL_S if FULL else 2.0
 LEFT_S = LEFT_TTL_S / 2
-"""From the word to leave to the next term. A lease that is not given back lasts for two thirds of its ttl at least."""
+"""From the stop signal to the next term. A lease that is not given back lasts for two thirds of its ttl at least."""
 NODES = ("n1", "n2", "n3")
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120)]

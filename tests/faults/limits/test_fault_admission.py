@@ -59,7 +59,7 @@ def test_a_limit_holds_and_leaks_nothing_whoever_dies(fleet, kind):
     ids, killed_s, leaders = [], {}, 0
 
     def runs_one():
-        if not nodes.file.unfinished():  # on a busy machine all of them may pass between two looks
+        if not nodes.file.unfinished():  # on a busy machine all of them may pass between two polls
             ids.extend(push_limited(nodes, 10))
         return next(iter(under_way(nodes)), None)
 

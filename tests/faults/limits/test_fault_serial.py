@@ -38,7 +38,7 @@ def test_transfers_keep_their_order_and_count_once_whoever_dies(fleet, kind, acc
     for at, fault in enumerate(FAULTS):
         part = [(account, number) for number in range(at * each // len(FAULTS), (at + 1) * each // len(FAULTS))
                 for account in range(accounts)]
-        ids = nodes.chance.sample(new_job_ids(len(part)), len(part))  # generated, so followers are handed the state
+        ids = nodes.chance.sample(new_job_ids(len(part)), len(part))  # generated, so the state is passed to followers
         pushed |= zip(ids, part, strict=True)
         nodes.queue.push_many([faultaccounts.transfer.bind(*one) for one in part], ids=ids)
         eventually(lambda part=part: nodes.file.unfinished() < 0.7 * len(part), WAIT_S, "some of them are done")

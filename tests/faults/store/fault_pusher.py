@@ -1,7 +1,7 @@
 """A program that pushes, killed by its test at any moment and started again.
 
 Usage: fault_pusher.py URL FOLDER JOBS SELF_KILLS [PLANT ...]. Each id whose push has returned becomes a line of
-FOLDER/acknowledged.txt; what is not there is pushed (again) under the same id: singly, in batches, as packs and
+FOLDER/acknowledged.txt; what is not there is pushed (again) under the same id: singly, in lists, as batches and
 from threads that share writes, by turns. While the store is down it tries again; unknown.txt and refused.txt have a
 line for each try that failed.
 """
@@ -73,7 +73,7 @@ class Pusher:
                     time.sleep(PAUSE_S)
 
     def push(self, ids, *, packed, shared=False):
-        """One push; now and then this process dies before it can note the answer: an unknown outcome."""
+        """One push; now and then this process dies before it can record the answer: an unknown outcome."""
         lost = ids[0] in self.kill_at and ids[0] in self.lines("lost.txt")
         new = self.written(ids, packed=packed and not lost, shared=shared)
         if ids[0] in self.kill_at and not lost:

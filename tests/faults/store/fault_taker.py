@@ -1,4 +1,4 @@
-"""A node's share of the work on the store, as fast as it goes and nothing else: take, finish, note what was taken.
+"""A node's share of the work on the store, as fast as it goes and nothing else: take, finish, record what was taken.
 
 Usage: fault_taker.py URL NAME FOLDER CAPACITY. It ends when FOLDER/stop is there and nothing was to be taken; what it
 took is in FOLDER/taken-NAME.txt, a line `id epoch seq` each.

@@ -1,6 +1,6 @@
 """Four nodes take and finish on one store as fast as it goes, under leaders that depose each other.
 
-Nothing but the store is under test: no actor, no child. Its rates are told, never judged.
+Nothing but the store is under test: no actor, no worker process. Its rates are reported, never judged.
 """
 
 import threading

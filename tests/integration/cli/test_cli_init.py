@@ -140,13 +140,13 @@ def test_the_image_s_node_runs_as_any_user_on_a_read_only_root(place):
     with shared.database("postgresql", migrate_store) as url:
         env = [*shlex.split(lines["ENV"]), "PATH=/opt/python/bin", "LD_LIBRARY_PATH=/opt/python/lib",
                "PYTHONPATH=/opt/own:/opt/site", f"CALLBOARD_STORE={url}"]
-        box = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "sh",
+        unshare = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "sh",
                str(ROOT / "tests/support/containerbox.sh"),
                *map(str, (root, app, sys.base_prefix, sysconfig.get_path("purelib"), own)),
                "setpriv", "--reuid", "54321", "--regid", "0", "--clear-groups", "--no-new-privs",
                "env", "-i", "--chdir=/srv/myapp", *env, f"python{sys.version_info[0]}.{sys.version_info[1]}", "-m",
                "callboard", *json.loads(lines["CMD"])]
-        engine = subprocess.Popen(box, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+        engine = subprocess.Popen(unshare, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
         try:
             pushed = place.ok("push", "greet", "--arg", "name=Ada", "--app", str(app / "jobs.py"), CALLBOARD_STORE=url)
             queue = callboard.connect(url)

@@ -70,11 +70,11 @@ def test_a_request_can_be_followed_to_the_last_job(tmp_path, executor, one_trace
     _, trace_id, caller, _ = CALLER.split("-")
     assert (request["context"]["trace_id"], request["parent_id"]) == (f"0x{trace_id}", f"0x{caller}")
     assert [span["attributes"]["callboard.job.name"] for span in runs] == ["take_order", "take_order", "pack"]
-    first, second, pack = runs
+    first, second, batch = runs
     assert sent[0]["parent_id"] == request["context"]["span_id"]
     assert sent[0]["attributes"]["messaging.message.id"] == done.stdout.strip()
     assert sent[1]["parent_id"] == second["context"]["span_id"]
-    for run, push in ((first, sent[0]), (second, sent[0]), (pack, sent[1])):
+    for run, push in ((first, sent[0]), (second, sent[0]), (batch, sent[1])):
         if one_trace:
             assert run["parent_id"] == push["context"]["span_id"]
         else:

@@ -96,7 +96,7 @@ class Counted:
         return trips
 
     def push(self, count: int, queue: str = "q", **settings: Any) -> None:
-        """Jobs to hand out."""
+        """Jobs to assign."""
         self.pushed += count
         self.store.push([job(f"job-{self.pushed - n}", queue, **settings) for n in range(count)])
 
@@ -214,7 +214,7 @@ def test_an_assign_of_any_size(counted, mine):
     assert sum(receipts[0].assigned.values()) == 6
     assert sum(receipts[1].assigned.values()) == 8
     assert len(receipts[1].taken) == (4 if mine else 0)
-    assign(Plan())  # may find that jobs came since the last look, and ring: on MariaDB in a round trip of its own
+    assign(Plan())  # may find that jobs came since the last poll, and notify: on MariaDB in a round trip of its own
     assert assign(Plan()) <= 2
 
 
@@ -305,7 +305,7 @@ def test_a_push(counted):
 
 @pytest.fixture(params=["postgresql", "mariadb", "redis"])
 def proxied_cluster(request) -> Iterator[tuple[Any, Proxy]]:
-    """A cluster behind a proxy. Nobody follows it, and it rings nobody elsewhere: all that is counted are acts."""
+    """A cluster behind a proxy. Nobody follows it, and it notifies nobody elsewhere: only operations are counted."""
     kind = request.param
     with (shared.redis_database() if kind == "redis" else shared.database(kind, lambda _url: None) as url,
           closing(Proxy(urlsplit(url).port)) as proxy, closing(CLUSTERS[kind](through(url, proxy.port))) as cluster):

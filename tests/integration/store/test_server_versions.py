@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import ClusterBackend, JobStore
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
-"""The first test fetches the server, which takes minutes on a slow line."""
+"""The first test fetches the server, which takes minutes on a slow connection."""
 STORES = (("postgresql", "bullseye"), ("postgresql", "trixie"), ("postgresql", "sid"), ("mariadb", "trixie"),
           ("redis", "6.2"), ("redis", "trixie"), ("valkey", "trixie"), ("valkey", "sid"),
           ("mysql", "8.0.28"), ("mysql", "9.6.0"))

@@ -165,7 +165,7 @@ def test_socket_removed_by_a_cleaner_is_recreated(base, notifier, monkeypatch):
 
 @pytest.mark.parametrize("plant", ["link", "mode", "file"])
 def test_a_planted_directory_is_not_used(base, notifier, monkeypatch, tmp_path, plant):
-    """Nor does it stop the listener: the next place is taken; without any, the error names the remedy."""
+    """Nor does it stop the listener: the next folder is used; without any, the error names the remedy."""
     other = tmp_path / "elsewhere"
     other.mkdir(mode=0o700)
     if plant == "link":
@@ -236,7 +236,7 @@ def test_a_listener_that_closes_itself_ends_its_thread(notifier):
 
 
 def test_foreign_datagrams_are_only_notifications(base, notifier):
-    """Whatever is written into the socket, it is a ring."""
+    """Whatever is written into the socket, it is a notification."""
     notified = threading.Event()
     notifier().listen("leader", notified.set)
     (file,) = sockets(base)

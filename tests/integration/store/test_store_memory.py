@@ -120,7 +120,7 @@ def test_many_threads_lose_nothing_and_do_nothing_twice():
     assert store.counts(["q"])[0].completed == 3_000
 
 
-# Bells ----------------------------------------------------------------------------------------------------------------
+# Notifications --------------------------------------------------------------------------------------------------------
 
 
 def test_notifications_during_a_callback_cause_one_more_call():

@@ -13,7 +13,7 @@ from callboard.backends.store.sql.postgresql.notify_connection import NotifyConn
 
 
 class Subscriber:
-    """One that is let go as soon as the line's thread looks."""
+    """A closed subscriber, which the connection's thread drops at its first check."""
 
     channel, closed = "none", True
 
@@ -21,7 +21,7 @@ class Subscriber:
         self.gone = threading.Event()
 
     def silent(self):
-        """Nobody tells of rings."""
+        """Ignore the loss of notifications."""
 
     def left(self):
         self.gone.set()
@@ -31,7 +31,7 @@ def refuse(_thread):
     raise RuntimeError("can't start new thread")
 
 
-def test_a_line_to_postgresql(monkeypatch):
+def test_postgresql_listener_recovers_from_a_failed_thread_start(monkeypatch):
     def connect():
         raise OSError("there is no server")
 

@@ -33,7 +33,7 @@ def test_push_returns_the_id_of_each_batched_job(rig: Rig):
     assert (rig.counts().ready, rig.counts("r").ready) == (4, 3)
 
 
-def test_each_job_has_its_own_body_and_the_options_of_its_pack(rig: Rig):
+def test_each_job_has_its_own_body_and_the_options_of_its_batch(rig: Rig):
     options = {"priority": 3, "max_attempts": 7, "timeout_s": 9.5, "backoff": Backoff(2.0, 3.0), "expires_s": 60.0,
                "has_failed_hook": True, "result_ttl_s": 0.0, "name": "app.other"}
     made, now_ms = pack(1, 4, **options), rig.store.store_now_ms()
@@ -70,7 +70,7 @@ def test_bodies_come_back_as_they_were(rig: Rig, kind: str):
     assert (rig.counts().completed, rig.record(job_ids[-1]).body) == (len(bodies), bodies[-1])
 
 
-def test_the_last_job_of_a_full_pack_is_not_the_first_of_the_next(rig: Rig):
+def test_the_last_job_of_a_full_batch_is_not_the_first_of_the_next(rig: Rig):
     full, following = pack(1, BATCH_SPAN, bodies=[b"x"] * BATCH_SPAN), pack(2, 2)
     job_ids = push(rig, full, following).ids
     session = rig.node(capacity=2 * BATCH_SPAN)
@@ -134,7 +134,7 @@ def test_released_jobs_keep_their_positions(rig: Rig):
     assert ids(drain(rig, step=3)) == expected
 
 
-def test_a_job_that_is_tried_again_goes_behind_the_rest_of_its_pack(rig: Rig):
+def test_a_job_that_is_tried_again_goes_behind_the_rest_of_its_batch(rig: Rig):
     job_ids = pushed(rig, 4)
     session = rig.node()
     taken = rig.get(session, 2)
@@ -144,7 +144,7 @@ def test_a_job_that_is_tried_again_goes_behind_the_rest_of_its_pack(rig: Rig):
     assert [(one.id, one.attempt) for one in drain(rig)] == [*((one, 1) for one in job_ids[1:]), (job_ids[0], 2)]
 
 
-def test_a_survey_and_a_line_count_jobs(rig: Rig):
+def test_a_survey_and_a_wait_list_count_jobs(rig: Rig):
     job_ids = pushed(rig, 5) + pushed(rig, 4, 2)
     session = rig.node()
     rig.assign(session, 2)
@@ -170,7 +170,7 @@ def test_capacity_counts_jobs(rig: Rig):
     assert (reply.waiting, reply.running) == (2, 3)
 
 
-def test_one_plan_shares_a_pack_among_nodes(rig: Rig):
+def test_one_plan_shares_a_batch_among_nodes(rig: Rig):
     job_ids = pushed(rig, 9)
     own, two, three = rig.node("n1"), rig.node("n2", capacity=2), rig.node("n3")
     assignments = ((two, 3), (own, 3), (three, 2), (own, 1))
@@ -185,7 +185,7 @@ def test_one_plan_shares_a_pack_among_nodes(rig: Rig):
     check_counts(rig, job_ids, "RRRRRRRRr")
 
 
-def test_nothing_of_a_pack_goes_past_the_fence_or_to_a_draining_node(rig: Rig):
+def test_nothing_of_a_batch_goes_past_the_fence_or_to_a_draining_node(rig: Rig):
     job_ids = pushed(rig, 3)
     session = rig.node()
     with pytest.raises(StaleEpoch):
@@ -195,7 +195,7 @@ def test_nothing_of_a_pack_goes_past_the_fence_or_to_a_draining_node(rig: Rig):
     check_counts(rig, job_ids, "rrr")
 
 
-def test_a_pause_withdraws_what_is_assigned_of_a_pack(rig: Rig):
+def test_a_pause_withdraws_what_is_assigned_of_a_batch(rig: Rig):
     job_ids = pushed(rig, 7)
     session = rig.node()
     rig.get(session, 2)
@@ -225,7 +225,7 @@ def test_each_job_has_a_token_that_is_higher_than_any_before(rig: Rig):
 # Taken ----------------------------------------------------------------------------------------------------------------
 
 
-def test_a_node_takes_its_own_part_of_a_pack_once(rig: Rig):
+def test_a_node_takes_its_own_part_of_a_batch_once(rig: Rig):
     job_ids, other = pushed(rig, 7), pushed(rig, 2, 2, "r")
     one, two = rig.node("n1", "q", "r"), rig.node("n2")
     for session, count in ((one, 2), (two, 3), (one, 1)):
@@ -264,7 +264,7 @@ def test_a_name_with_an_older_token_does_not_keep_a_job_from_healing(rig: Rig):
 
 @pytest.mark.parametrize("own", [True, False])
 def test_batches_are_assigned_within_the_byte_budget(rig: Rig, *, own: bool):
-    """A store may count a whole pack at a time, and what a seal adds."""
+    """A store may count a whole batch at a time, and what a seal adds."""
     bodies = [bytes(SHARES_MAX_BYTES)] * (JOB_BATCH_MAX_BYTES // SHARES_MAX_BYTES)
     batches = [pack(number, 0, bodies=bodies) for number in range(TAKE_MAX_BYTES // JOB_BATCH_MAX_BYTES + 4)]
     for start in range(0, len(batches), 50):

@@ -202,7 +202,7 @@ def test_completed_range_makes_room_and_notifies_the_leader(rig: Rig):
     assert len(give(rig, session, 9)) == 2
 
 
-# Over jobs that differ from their pack --------------------------------------------------------------------------------
+# Over jobs that differ from their batch -------------------------------------------------------------------------------
 
 
 def test_a_run_keeps_the_marks_of_its_jobs(rig: Rig):
@@ -312,7 +312,7 @@ def test_more_results_than_one_row_takes(rig: Rig):
     assert {seen.id: seen.result for seen in rig.store.records(ids(taken))} == results
 
 
-def test_a_pack_may_want_no_results_kept(rig: Rig):
+def test_a_batch_may_want_no_results_kept(rig: Rig):
     session, taken = assigned_batch(rig, 3, result_ttl_s=0.0)
     rig.store.finish(session, [done(one, b"\x2a") for one in taken])
     assert {(seen.result, seen.result_until_ms) for seen in map(rig.record, ids(taken))} == {(None, None)}

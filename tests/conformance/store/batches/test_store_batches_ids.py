@@ -18,7 +18,7 @@ JOBS, IDS = PACK.each(), names(PACK)
 SOME = [(0,), (3,), (5,), (4, 1, 2), (0, 1, 2, 3, 4, 5)]
 
 
-def test_a_pack_that_is_pushed_again_is_known_in_each_state(rig: Rig):
+def test_a_batch_that_is_pushed_again_is_known_in_each_state(rig: Rig):
     push(rig, PACK)
     session = rig.node()
     taken = rig.get(session, 3)
@@ -34,7 +34,7 @@ def test_a_pack_that_is_pushed_again_is_known_in_each_state(rig: Rig):
 
 
 @pytest.mark.parametrize("places", SOME)
-def test_single_jobs_after_their_pack_are_known(rig: Rig, places: tuple[int, ...]):
+def test_single_jobs_after_their_batch_are_known(rig: Rig, places: tuple[int, ...]):
     push(rig, PACK)
     receipt = rig.store.push([*(replace(JOBS[place], body=b"other", priority=1) for place in places), job("a")])
     assert receipt[:2] == ((*(IDS[place] for place in places), "a"), 1)
@@ -42,7 +42,7 @@ def test_single_jobs_after_their_pack_are_known(rig: Rig, places: tuple[int, ...
 
 
 @pytest.mark.parametrize("places", SOME)
-def test_a_pack_after_some_of_its_jobs_brings_the_others(rig: Rig, places: tuple[int, ...]):
+def test_a_batch_after_some_of_its_jobs_brings_the_others(rig: Rig, places: tuple[int, ...]):
     assert rig.store.push([JOBS[place] for place in places]).new == len(places)
     assert states(rig, IDS) == "".join("r" if place in places else "-" for place in range(6))
     assert push(rig, PACK)[:2] == (tuple(IDS), 6 - len(places))
@@ -52,7 +52,7 @@ def test_a_pack_after_some_of_its_jobs_brings_the_others(rig: Rig, places: tuple
     check_counts(rig, IDS, "CCCCCC")
 
 
-def test_a_pack_after_one_of_its_jobs_has_ended_and_was_pruned(rig: Rig):
+def test_a_batch_after_one_of_its_jobs_has_ended_and_was_pruned(rig: Rig):
     rig.store.push(JOBS[2:3])
     drain(rig)
     rig.store.prune_finished()
@@ -73,7 +73,7 @@ def test_batches_with_one_head_and_different_lengths_make_no_duplicates(rig: Rig
     assert [(one.id, one.body) for one in drain(rig)] == [(one.id, one.body) for one in JOBS]
 
 
-def test_an_id_beyond_the_end_of_a_pack_is_a_job_of_its_own(rig: Rig):
+def test_an_id_beyond_the_end_of_a_batch_is_a_job_of_its_own(rig: Rig):
     push(rig, PACK)
     beyond = counting_id(1, 6)
     for unknown in (beyond, counting_id(2), IDS[0][:-4] + HEAD, IDS[0][:-4]):
@@ -101,7 +101,7 @@ def test_a_push_that_is_refused_leaves_no_id_known(rig: Rig):
     assert push(rig, PACK).new == 6
 
 
-def test_a_known_job_of_a_pack_takes_no_unique_key(rig: Rig):
+def test_a_known_job_of_a_batch_takes_no_unique_key(rig: Rig):
     push(rig, PACK)
     assert rig.store.push([replace(JOBS[1], unique="k")])[:2] == ((IDS[1],), 0)
     assert rig.push("a", unique="k")[:2] == (("a",), 1)
@@ -125,7 +125,7 @@ def test_ids_that_were_purged_or_forgotten_are_free_and_the_others_are_not(rig: 
     assert rig.store.push(JOBS).new == 0
 
 
-def test_a_pack_can_be_purged_and_pushed_again_and_again(rig: Rig):
+def test_a_batch_can_be_purged_and_pushed_again_and_again(rig: Rig):
     for _ in range(3):
         assert (push(rig, PACK).new, rig.store.purge("q")) == (6, 6)
     rig.store.push(JOBS[1:2])
@@ -133,7 +133,7 @@ def test_a_pack_can_be_purged_and_pushed_again_and_again(rig: Rig):
     check_counts(rig, IDS, "rrrrrr")
 
 
-def test_ids_of_a_pack_are_known_until_they_are_old(rig: Rig):
+def test_ids_of_a_batch_are_known_until_they_are_old(rig: Rig):
     small = rig.fresh(retention=Retention(finished_age_s=10.0, ids_age_s=1_000.0))
     pushed(small, 6)
     drain(small)
@@ -147,7 +147,7 @@ def test_ids_of_a_pack_are_known_until_they_are_old(rig: Rig):
 
 @pytest.mark.parametrize("as_pack", [True, False])
 def test_a_job_that_lives_long_stays_known_when_the_ids_beside_it_are_old(rig: Rig, *, as_pack: bool):
-    """Also the single job whose empty pack is old: the pack that comes then must not bring it again."""
+    """Also the single job whose empty batch is old: the batch that comes then must not bring it again."""
     small = rig.fresh(retention=Retention(finished_age_s=10.0, ids_age_s=1_000.0))
     push(small, *([PACK] if as_pack else JOBS))
     session = small.node()
@@ -164,7 +164,7 @@ def test_a_job_that_lives_long_stays_known_when_the_ids_beside_it_are_old(rig: R
     assert (small.counts().delayed, IDS[2] in ids(drain(small))) == (1, False)
 
 
-def test_a_job_that_took_a_free_id_stays_known_when_the_old_pack_has_gone(rig: Rig):
+def test_a_job_that_took_a_free_id_stays_known_when_the_old_batch_has_gone(rig: Rig):
     small = rig.fresh(retention=Retention(finished_age_s=10.0, ids_age_s=1_000.0))
     push(small, PACK)
     small.store.purge("q")

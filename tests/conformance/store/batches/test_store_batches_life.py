@@ -51,7 +51,7 @@ def test_rescue_keeps_assignments_of_other_nodes(rig: Rig):
     complete(rig, other, taken)
 
 
-def test_a_job_that_kills_nodes_runs_alone_and_its_pack_goes_on(rig: Rig):
+def test_a_job_that_kills_nodes_runs_alone_and_its_batch_goes_on(rig: Rig):
     job_ids = pushed(rig, 5)
     for number in range(2):
         session = rig.node(f"doomed-{number}")
@@ -87,7 +87,7 @@ def test_stopping_node_releases_its_assignment_without_unconfirmed_starts(rig: R
 # Due times ------------------------------------------------------------------------------------------------------------
 
 
-def test_a_pack_is_due_at_its_time(rig: Rig):
+def test_a_batch_is_due_at_its_time(rig: Rig):
     late, soon, now_ms = pack(1, 3, delay_s=9.0), pack(2, 4, delay_s=5.0), rig.store.store_now_ms()
     job_ids = push(rig, late, soon).ids
     assert [one.due_ms - now_ms for one in rig.store.due_times(6)] == [5_000] * 4 + [9_000] * 2
@@ -113,14 +113,14 @@ def test_the_limit_of_a_promotion_counts_jobs(rig: Rig):
     assert ids(drain(rig)) == job_ids[:1] + job_ids[2:]
 
 
-def test_a_large_pack_that_is_due_keeps_no_other_queue_waiting(rig: Rig):
+def test_a_large_batch_that_is_due_keeps_no_other_queue_waiting(rig: Rig):
     push(rig, pack(1, 50, delay_s=1.0), pack(2, 2, "r", delay_s=2.0))
     rig.clock.advance(2.0)
     assert [rig.store.promote_due(rig.epoch, 10).moved for _ in range(2)] == [10, 10]
     assert rig.counts("r").ready > 0
 
 
-# Shelves --------------------------------------------------------------------------------------------------------------
+# Unroutable jobs ------------------------------------------------------------------------------------------------------
 
 
 def test_unroutable_jobs_of_a_batch_wait_in_push_order(rig: Rig):
@@ -144,7 +144,7 @@ def test_unroutable_jobs_of_a_batch_wait_in_push_order(rig: Rig):
 
 
 @pytest.mark.parametrize("delay_s", [0.0, 60.0])
-def test_a_pack_expires_and_the_limit_counts_jobs(rig: Rig, delay_s: float):
+def test_a_batch_expires_and_the_limit_counts_jobs(rig: Rig, delay_s: float):
     job_ids = pushed(rig, 5, expires_s=10.0, delay_s=delay_s)
     ear, _ = await_end(rig, job_ids[3])
     assert rig.store.poll(rig.epoch).due_s == 10.0
@@ -157,7 +157,7 @@ def test_a_pack_expires_and_the_limit_counts_jobs(rig: Rig, delay_s: float):
 
 
 @pytest.mark.parametrize("own", [False, True])
-def test_a_pack_that_has_expired_is_not_assigned(rig: Rig, *, own: bool):
+def test_a_batch_that_has_expired_is_not_assigned(rig: Rig, *, own: bool):
     job_ids = push(rig, pack(1, 5, expires_s=10.0), job("a"), pack(2, 3, expires_s=11.0)).ids
     session = rig.node()
     rig.clock.advance(10.0)
@@ -187,7 +187,7 @@ def test_released_part_of_a_half_held_batch_expires(rig: Rig, back: str, *, rest
     check_counts(rig, job_ids, "XXXXXX")
 
 
-def test_the_rest_of_a_pack_expires_when_a_part_has_gone_another_way(rig: Rig):
+def test_the_rest_of_a_batch_expires_when_a_part_has_gone_another_way(rig: Rig):
     job_ids = pushed(rig, 7, expires_s=10.0)
     session = rig.node()
     taken = rig.get(session, 3)
@@ -200,7 +200,7 @@ def test_the_rest_of_a_pack_expires_when_a_part_has_gone_another_way(rig: Rig):
     check_counts(rig, job_ids, "CCCXXXX")
 
 
-def test_a_failed_step_and_an_operators_retry_outlive_their_pack(rig: Rig):
+def test_a_failed_step_and_an_operators_retry_outlive_their_batch(rig: Rig):
     job_ids = pushed(rig, 4, expires_s=10.0, has_failed_hook=True)
     session = rig.node()
     taken = rig.get(session, 3)

@@ -27,7 +27,7 @@ def fail_all(rig: Rig, jobs: int) -> tuple[TakenJob, ...]:
 
 
 @pytest.mark.parametrize("state", "dra")
-def test_one_job_is_cancelled_and_its_pack_goes_on(rig: Rig, state: str):
+def test_one_job_is_cancelled_and_its_batch_goes_on(rig: Rig, state: str):
     job_ids = pushed(rig, 7, delay_s=float(state == "d"))
     session = rig.node()
     if state == "a":
@@ -133,7 +133,7 @@ def test_pages_in_a_states_own_order_end_within_runs(rig: Rig, state: JobState):
             rig.record, job_ids[::-1] if state is JobState.COMPLETED else job_ids))
 
 
-def test_the_newest_end_comes_first_whatever_its_place_in_the_pack(rig: Rig):
+def test_the_newest_end_comes_first_whatever_its_position_in_the_batch(rig: Rig):
     job_ids = pushed(rig, 6)
     session = rig.node()
     taken = rig.get(session, 6)
@@ -176,7 +176,7 @@ def test_the_bound_of_a_number_cuts_a_run(rig: Rig):
     assert (small.counts().completed, push(small, pack(1, 7)).new) == (11, 0)
 
 
-def test_the_oldest_end_of_a_pack_goes_first_and_what_lives_keeps_its_body(rig: Rig):
+def test_the_oldest_end_of_a_batch_goes_first_and_what_lives_keeps_its_body(rig: Rig):
     small = rig.fresh(retention=Retention(finished_age_s=100.0, failed_age_s=1_000.0))
     job_ids = pushed(small, 8)
     session = small.node()

@@ -1,4 +1,4 @@
-"""Several clients cut one run at the same moment: each job stays one job, and what each was told holds."""
+"""Several clients split one range at the same moment: each job stays one job, and each reply holds."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ JOBS = 8
 AT_ONCE = 4
 
 
-def test_a_pack_and_its_jobs_are_pushed_at_the_same_moment(rig: Rig):
+def test_a_batch_and_its_jobs_are_pushed_at_the_same_moment(rig: Rig):
     stores = [rig.store, rig.another(), rig.another()]
     for number in range(2 * ROUNDS):
         one, two = pack(2 * number, 4), pack(2 * number + 1, 3)
@@ -127,7 +127,7 @@ class Round:
         self.ends.append((self.job_ids[place], "C"))
 
     def reach(self, state: str) -> None:
-        """Bring the pack into a state."""
+        """Bring the batch into a state."""
         rig, session = self.rig, self.sessions[0]
         if state in {"delayed", "expired"}:
             rig.clock.advance(5.0)
@@ -138,7 +138,7 @@ class Round:
             rig.store.finish(session, [Outcome(held(one), OutcomeKind.FAILED, error=BOOM) for one in self.taken])
 
     def check(self, bodies: dict[str, bytes]) -> None:
-        """Let all that is left end: each job does so once, with its own body, and as its clients were told."""
+        """Let all that is left end: each job does so once, with its own body, and as the store's replies said."""
         rig = self.rig
         assert len(set(ids(self.got))) == len(self.got), "a job was taken twice"
         assert all(one.body == bodies[one.id] for one in self.got)

@@ -80,7 +80,7 @@ def test_neighbours_that_are_marked_together_stay_one_run(rig: Rig):
     assert (released.lost, released.doubted) == (3, 5)
 
 
-def test_the_way_of_a_pack_takes_few_rows_however_many_jobs_it_has(rig: Rig):
+def test_the_way_of_a_batch_takes_few_rows_however_many_jobs_it_has(rig: Rig):
     """Its bodies may lie in some slices."""
     def way(store: Rig, jobs: int) -> list[int]:
         session, counts = store.node(capacity=jobs), []
@@ -97,7 +97,7 @@ def test_the_way_of_a_pack_takes_few_rows_however_many_jobs_it_has(rig: Rig):
     assert all(0 <= many - few < 5 for many, few in zip(way(rig.fresh(retention=KEEP), 200), way(rig, 4), strict=True))
 
 
-def test_an_operator_takes_arguments_out_of_their_pack_at_once(rig: Rig):
+def test_an_operator_takes_arguments_out_of_their_batch_at_once(rig: Rig):
     job_ids = pushed(rig, 7)
     session = rig.node()
     taken = rig.get(session, 4)
@@ -113,7 +113,7 @@ def test_an_operator_takes_arguments_out_of_their_pack_at_once(rig: Rig):
 
 
 @pytest.mark.parametrize("by_leader", [True, False])
-def test_arguments_and_results_go_when_their_whole_pack_is_pruned(rig: Rig, *, by_leader: bool):
+def test_arguments_and_results_go_when_their_whole_batch_is_pruned(rig: Rig, *, by_leader: bool):
     pushed(rig, 6)
     session = rig.node()
     for _ in range(3):

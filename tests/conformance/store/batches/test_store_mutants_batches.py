@@ -87,13 +87,13 @@ def capacity_counts_assignments(real, session, *more):
     return real(session, *more) + len(session.held) - len({head_of(row.job.id) for row in session.held.values()})
 
 
-@instead_of(SessionRow, "rows", going.test_a_pause_withdraws_what_is_assigned_of_a_pack)
+@instead_of(SessionRow, "rows", going.test_a_pause_withdraws_what_is_assigned_of_a_batch)
 def a_pause_withdraws_one_job_of_a_range(real, session, state, queues=None):
     found = list(real(session, state, queues))
     return found[:1] if len(session.held) > len(found) else found
 
 
-@instead_of(AssignedRange, "held", going.test_one_plan_shares_a_pack_among_nodes)
+@instead_of(AssignedRange, "held", going.test_one_plan_shares_a_batch_among_nodes)
 def a_range_has_one_token(real, assignment, offset):
     return real(assignment, offset)._replace(token=assignment.job.token)
 
@@ -177,7 +177,7 @@ def results_are_given_out_by_place(real, ends):
     return [one._replace(result=other.result) for one, other in zip(sorted(each), each, strict=True)]
 
 
-# Rescue, due times, shelves, expiry -----------------------------------------------------------------------------------
+# Rescue, due times, unroutable jobs, expiry ---------------------------------------------------------------------------
 
 
 @instead_of(Table, "end", partial(living.test_only_marked_jobs_of_an_assignment_are_lost, marked=(0,), own=False))
@@ -192,13 +192,13 @@ def a_range_is_released_without_doubts(real, row, **named):
     return real(row, **named)._replace(careful=True)
 
 
-@instead_of(NewBatch, "at", living.test_a_pack_is_due_at_its_time)
+@instead_of(NewBatch, "at", living.test_a_batch_is_due_at_its_time)
 def only_the_first_is_delayed(real, pack, place):
     return replace(real(pack, place), delay_s=0.0 if place else pack.job.delay_s)
 
 
 @instead_of(MemoryStore, "promote_due", living.test_the_limit_of_a_promotion_counts_jobs,
-            partial(living.test_a_pack_expires_and_the_limit_counts_jobs, delay_s=0.0))
+            partial(living.test_a_batch_expires_and_the_limit_counts_jobs, delay_s=0.0))
 def a_limit_counts_runs(real, store, epoch, limit):
     return real(store, epoch, limit * 5)
 
@@ -220,13 +220,13 @@ def a_pack_expires_once(real, found, row, event, *more, **named):
 # Known ids ------------------------------------------------------------------------------------------------------------
 
 
-@instead_of(Table, "is_known", partial(knowing.test_a_pack_after_some_of_its_jobs_brings_the_others, places=(3,)),
-            knowing.test_an_id_beyond_the_end_of_a_pack_is_a_job_of_its_own)
+@instead_of(Table, "is_known", partial(knowing.test_a_batch_after_some_of_its_jobs_brings_the_others, places=(3,)),
+            knowing.test_an_id_beyond_the_end_of_a_batch_is_a_job_of_its_own)
 def a_head_makes_all_its_ids_known(real, found, job_id):
     return real(found, job_id) or bool(of_batch(found.rows.values(), job_id))
 
 
-@instead_of(Table, "is_known", partial(knowing.test_single_jobs_after_their_pack_are_known, places=(3,)))
+@instead_of(Table, "is_known", partial(knowing.test_single_jobs_after_their_batch_are_known, places=(3,)))
 def only_the_first_id_of_a_pack_is_known(real, found, job_id):
     return job_id.endswith("0000") and real(found, job_id)
 
@@ -237,7 +237,7 @@ def an_id_is_free_only_with_its_whole_pack(real, found, job_id):
     return real(found, job_id) or (job_id in found.remembered and bool(of_batch(found.rows.values(), job_id)))
 
 
-@instead_of(Table, "is_known", knowing.test_ids_of_a_pack_are_known_until_they_are_old)
+@instead_of(Table, "is_known", knowing.test_ids_of_a_batch_are_known_until_they_are_old)
 def ids_go_with_their_run(_real, found, job_id):
     return job_id in found.by_id
 
@@ -245,7 +245,7 @@ def ids_go_with_their_run(_real, found, job_id):
 # Operators ------------------------------------------------------------------------------------------------------------
 
 
-@instead_of(MemoryStore, "cancel", partial(operating.test_one_job_is_cancelled_and_its_pack_goes_on, state="r"),
+@instead_of(MemoryStore, "cancel", partial(operating.test_one_job_is_cancelled_and_its_batch_goes_on, state="r"),
             finishing.test_only_the_job_that_an_operator_named_is_asked_to_stop)
 def a_cancel_takes_the_rest_of_its_run(real, store, job_id):
     return [real(store, row.job.id) for row in of_batch(store._table.rows.values(), job_id) if row.job.id >= job_id][0]  # noqa: RUF015 - all are cancelled
@@ -258,7 +258,7 @@ def a_retry_compares_only_the_assignment(real, store, job_id, _token):
 
 @instead_of(Table, "_remember", operating.test_a_forgotten_job_leaves_the_others_their_bodies,
             operating.test_a_purge_counts_jobs_and_leaves_what_runs_or_has_ended,
-            operating.test_the_oldest_end_of_a_pack_goes_first_and_what_lives_keeps_its_body)
+            operating.test_the_oldest_end_of_a_batch_goes_first_and_what_lives_keeps_its_body)
 def the_bodies_of_a_pack_go_with_one_job(real, found, row, *more, **named):
     real(found, row, *more, **named)
     for one in of_batch(found.rows.values(), row.job.id):

@@ -51,7 +51,8 @@ def check_byte_budget_ends_within_a_range(rig: Rig) -> None:
 
 MUTANTS = {
     "lines count runs": (
-        in_lua("wait_lists", "ranges + more_in(key) or 0", "ranges or 0"), batches.test_a_survey_and_a_line_count_jobs),
+        in_lua("wait_lists", "ranges + more_in(key) or 0", "ranges or 0"),
+        batches.test_a_survey_and_a_wait_list_count_jobs),
     "the store's bound counts packs": (
         in_lua("insert", "(tonumber(STORE[Store.batched] or '') or 0) + n <= most", "n <= most"),
         batches.test_the_stores_own_bound_counts_jobs),
@@ -63,10 +64,10 @@ MUTANTS = {
         in_lua("assign", "n = math.min(n, left_in(r))", "n = left_in(r)"), batches.test_capacity_counts_jobs),
     "each takes from the front of a run": (
         in_lua("jobs", "local first = r.first + (r.passed or 0)", "local first = r.first"),
-        batches.test_one_plan_shares_a_pack_among_nodes),
+        batches.test_one_plan_shares_a_batch_among_nodes),
     "the rest of a run is lost": (
         in_lua("placement", "    keep_part(whole, at, whole.first + whole.jobs)\n", ""),
-        batches.test_one_plan_shares_a_pack_among_nodes),
+        batches.test_one_plan_shares_a_batch_among_nodes),
     "the rest of a run loses its rank": (
         in_lua("placement", "whole.position = in_wait_list(whole.state)\n        and", "whole.position = NOW + 1 or"),
         partial(batches.test_jobs_go_by_rank_across_batches_and_singles, step=1)),
@@ -90,16 +91,16 @@ MUTANTS = {
         in_lua("mark_in_batches", "    touch(piece)\n", ""), finishing.test_a_run_keeps_the_marks_of_its_jobs),
     "single jobs do not look into packs": (
         in_lua("insert", "elseif split_id(ids[i]) then", "elseif false then"),
-        partial(ids.test_single_jobs_after_their_pack_are_known, places=(1,))),
+        partial(ids.test_single_jobs_after_their_batch_are_known, places=(1,))),
     "a pack does not look for its single jobs": (
         in_lua("insert", "if split_id(id) then put('ZADD', P .. 'counting', 0, id) end", ""),
-        partial(ids.test_a_pack_after_some_of_its_jobs_brings_the_others, places=(1,))),
+        partial(ids.test_a_batch_after_some_of_its_jobs_brings_the_others, places=(1,))),
     "a pack does not look for its head": (
         in_lua("insert", " or CALL('HEXISTS', P .. 'packs', id) == 1", ""),
         ids.test_batches_with_one_head_and_different_lengths_make_no_duplicates),
     "a purged job of a pack stays known": (
         in_lua("insert", "r and not has(r.end_flags, FREE_ID)", "r"),
-        ids.test_a_pack_can_be_purged_and_pushed_again_and_again),
+        ids.test_a_batch_can_be_purged_and_pushed_again_and_again),
     "a pack goes with its first run": (
         in_lua("placement", "'LIMIT', 0, 1)[1] then return end", "'LIMIT', 0, 1)[2] then return end"),
         partial(ids.test_a_job_that_lives_long_stays_known_when_the_ids_beside_it_are_old, as_pack=True)),
@@ -108,7 +109,7 @@ MUTANTS = {
         life.test_the_limit_of_a_promotion_counts_jobs),
     "an expiry counts runs": (
         in_lua("promote", "math.min(r.jobs, LIMIT - expired_jobs)", "r.jobs"),
-        partial(life.test_a_pack_expires_and_the_limit_counts_jobs, delay_s=0.0)),
+        partial(life.test_a_batch_expires_and_the_limit_counts_jobs, delay_s=0.0)),
     "a forget takes the whole slice": (
         in_lua("pieces", "if other - one == n then", "if true then"),
         operators.test_a_forgotten_job_leaves_the_others_their_bodies),

@@ -118,7 +118,7 @@ def jobs_of(store):
 
 
 def all_of(url):
-    """Jobs, counters, news and notes."""
+    """Jobs, counters, feed items and entries."""
     with closing(open_store(url, SystemClock())) as store:
         feed = [one[1:] for one in store.read_entries([], feed_max=1_000).feed]
         return jobs_of(store), store.counts(), feed, entries_of(url)
@@ -293,7 +293,7 @@ def test_no_session_holds_a_job_and_counters_and_report_are_accurate(url):
 
 
 def tell(kind, url, job_id, state, data):
-    """Old news that no leader has heard."""
+    """Old feed items that no leader has read."""
     if kind == "redis":
         with server(url) as admin:
             n = admin.hincrby("{callboard}:store", "news")
@@ -308,7 +308,7 @@ PLACES = {"state": ("B", 1), "epoch": ("<I", 25), "seq": ("<Q", 29), "started_ms
 
 
 def change(kind, url, job_id, **columns):
-    """Of an old job; on Redis at the places of its row."""
+    """Of an old job; on Redis by position in its row."""
     if kind != "redis":
         sets = ", ".join(f"{name} = {value}" for name, value in columns.items())
         execute(url, f"UPDATE callboard_jobs SET {sets} WHERE id = '{job_id}'")  # noqa: S608 - our own words
@@ -387,7 +387,7 @@ def test_a_server_without_room_for_the_jobs_twice_is_migrated(expected):
         assert (migrate(own.url).ledger.states, admin.exists("{callboard}:rows")) == (expected[0].states, 0)
 
 
-# Other places, and few rights -----------------------------------------------------------------------------------------
+# Other locations, and few rights --------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("kind", SQL)

@@ -41,7 +41,7 @@ YEAR_MS = 400 * 86_400_000
 
 @pytest.fixture
 def scene() -> Iterator[Scene]:
-    """A scene of the test's own, whose node has room for any pack."""
+    """A scene of the test's own, whose node has room for any batch."""
     with redis.Redis.from_url(shared.url("redis"), protocol=2) as admin, closing((made := Scene(admin)).store):
         made.store.report(made.session, (PoolReport("q", (QueueShare("q"),), 5_000, 5_000),))
         yield made
@@ -78,12 +78,12 @@ def failed_kinds(scene: Scene) -> list[str]:
     return [decode_error(one.error).kind for one in scene.store.jobs(JobState.FAILED, None, 1_000)]
 
 
-def test_a_waiting_job_of_a_pack_takes_at_most_30_bytes(scene: Scene):
+def test_a_waiting_job_of_a_batch_takes_at_most_30_bytes(scene: Scene):
     push(scene, 500)
     assert sum(scene.admin.memory_usage(scene.prefix + key, 0) for key in sorted(scene.keys())) <= 30 * 500
 
 
-def test_a_pack_goes_its_usual_way_as_one_run(scene: Scene):
+def test_a_batch_goes_its_usual_way_as_one_run(scene: Scene):
     push(scene, 500, delay_s=1.0)
     scene.now_ms += 1_000
     assert scene.store.promote_due(scene.epoch, 500).moved == 500
@@ -95,7 +95,7 @@ def test_a_pack_goes_its_usual_way_as_one_run(scene: Scene):
     assert scene.admin.zcard(scene.prefix + "runs") == scene.admin.hlen(scene.prefix + "ends") == 1
 
 
-def test_one_job_costs_the_same_however_often_its_pack_is_cut(scene: Scene):
+def test_one_job_costs_the_same_however_often_its_batch_is_cut(scene: Scene):
     ids = push(scene, 1_000, 30)
     taken = scene.run(1_000)
 
@@ -135,7 +135,7 @@ def test_a_purge_and_a_forget_take_their_jobs_bodies_out_at_once(scene: Scene):
     assert [scene.store.job(ids[place]).body for place in (0, 2)] == [taken[0].body, taken[2].body]
 
 
-def test_room_is_made_of_the_jobs_of_a_pack_that_are_over(scene: Scene):
+def test_room_is_made_of_the_jobs_of_a_batch_that_are_over(scene: Scene):
     ids = push(scene, 100, 100)
     complete(scene, scene.run(50))
     assert scene.store.make_room(1) == 5_000
@@ -145,7 +145,7 @@ def test_room_is_made_of_the_jobs_of_a_pack_that_are_over(scene: Scene):
 
 
 @pytest.mark.parametrize("at_once", [True, False], ids=["at once", "its ids later"])
-def test_nothing_stays_of_a_pack_that_is_gone(scene: Scene, *, at_once: bool):
+def test_nothing_stays_of_a_batch_that_is_gone(scene: Scene, *, at_once: bool):
     store, ids = scene.store, push(scene, 600, expires_s=900.0)
     taken = scene.run(300)
     store.mark_started(scene.session, [Held(*taken[7][:3])])
@@ -166,7 +166,7 @@ def test_nothing_stays_of_a_pack_that_is_gone(scene: Scene, *, at_once: bool):
 
 @pytest.mark.parametrize("garbage", GARBAGE, ids=range(len(GARBAGE)))
 @pytest.mark.parametrize("assigned", [False, True])
-def test_the_jobs_of_a_pack_of_garbage_fail_and_go(scene: Scene, garbage: bytes, *, assigned: bool):
+def test_the_jobs_of_a_batch_of_garbage_fail_and_go(scene: Scene, garbage: bytes, *, assigned: bool):
     ids = push(scene, 5)
     scene.store.push([job("sound")])
     if assigned:
@@ -196,7 +196,7 @@ def test_a_slice_of_garbage_fails_its_own_jobs(scene: Scene, garbage: bytes | No
 
 
 @pytest.mark.parametrize("span", ["00010004", "0000ffff", "00030001", "0000000A", "zzzzzzzz", "-0010002"])
-def test_a_run_that_its_pack_does_not_have_gives_no_job_twice(scene: Scene, span: str):
+def test_a_run_that_its_batch_does_not_have_gives_no_job_twice(scene: Scene, span: str):
     ids, key = push(scene, 10), scene.prefix + "waits:q"
     (run,) = scene.admin.zrange(key, 0, 0)
     forged = run[:14] + span.encode() + run[22:]
@@ -207,7 +207,7 @@ def test_a_run_that_its_pack_does_not_have_gives_no_job_twice(scene: Scene, span
 
 
 @pytest.mark.parametrize("number", ["x", "nan", "-7", "1e308", "0.5", "99999"])
-def test_an_absurd_count_of_a_line_keeps_no_job_back_and_ends_with_the_line(scene: Scene, number: str):
+def test_an_absurd_count_of_a_list_keeps_no_job_back_and_ends_with_the_list(scene: Scene, number: str):
     ids = push(scene, 10)
     scene.admin.hset(scene.prefix + "more", "waits:q", number)
     assert scene.store.survey(scene.epoch, 5).ready["q"] >= 1
@@ -222,7 +222,7 @@ WAITING = {"ready": {}, "delayed": {"delay_s": 9.0}, "for its steps": {"waits": 
 
 @pytest.mark.parametrize("options", WAITING.values(), ids=WAITING)
 @pytest.mark.parametrize("garbage", [None, b"garbage"], ids=["missing", "garbage"])
-def test_a_purge_takes_what_cannot_be_read_out_of_its_line(scene: Scene, options: dict, garbage: bytes | None):
+def test_a_purge_takes_what_cannot_be_read_out_of_its_list(scene: Scene, options: dict, garbage: bytes | None):
     scene.store.push([job("bad", **options)])
     push(scene, 5, delay_s=options.get("delay_s", 0.0))
     for name in ("bad", HEAD + "*"):
@@ -233,7 +233,7 @@ def test_a_purge_takes_what_cannot_be_read_out_of_its_line(scene: Scene, options
     assert not {key for key in sorted(scene.keys()) if key.startswith(("waits", "later", "asks"))}
 
 
-def test_random_bytes_in_place_of_any_value_of_a_pack(scene: Scene):
+def test_random_bytes_in_place_of_any_value_of_a_batch(scene: Scene):
     chance, store = random.Random(40), scene.store
     for number in range(40):
         ids = store.push(NewJobs([NewBatch(job(f"{HEAD[:-2]}{number:02x}0000"), [b"body"] * 9)])).ids

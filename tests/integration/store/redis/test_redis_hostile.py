@@ -73,9 +73,9 @@ class Scene:
 
     def spoil(self, job_id: str, place: int, value: object) -> None:
         """Overwrite one part of the job's batch."""
-        pack = self.pack(job_id)
-        pack[place] = value
-        self.enemy.hset(self.key("packs"), job_id, msgpack.packb(pack, use_bin_type=False))
+        batch = self.pack(job_id)
+        batch[place] = value
+        self.enemy.hset(self.key("packs"), job_id, msgpack.packb(batch, use_bin_type=False))
 
     def assign(self, *, take: bool = False):
         """Assign what is ready."""
@@ -117,7 +117,7 @@ NAME, DUE, OPTIONS, BODIES = 4, 6, 11, 13
 
 @pytest.mark.parametrize("garbage", GARBAGE, ids=range(len(GARBAGE)))
 @pytest.mark.parametrize("when", ["it is assigned", "it is assigned and taken", "it is taken"])
-def test_a_pack_of_garbage_leaves_the_queue_and_the_others_run(scene: Scene, garbage: bytes, when: str):
+def test_a_batch_of_garbage_leaves_the_queue_and_the_others_run(scene: Scene, garbage: bytes, when: str):
     scene.push("a", "bad", "c")
     if when == "it is taken":
         scene.assign()
@@ -212,7 +212,7 @@ def test_an_absurd_number_in_the_stores_own_record_is_a_clear_error(scene: Scene
             operation()
 
 
-def test_a_run_whose_pack_is_missing_leaves_its_queue(scene: Scene):
+def test_a_run_whose_batch_is_missing_leaves_its_queue(scene: Scene):
     scene.push("a", "gone")
     scene.enemy.hdel(scene.key("packs"), "gone")
     scene.enemy.zadd(scene.key("waits:q"), {b"no run of ours": 0})
@@ -222,7 +222,7 @@ def test_a_run_whose_pack_is_missing_leaves_its_queue(scene: Scene):
     assert scene.store.job("gone") is None
 
 
-def test_a_delayed_pack_of_garbage_fails_and_the_others_become_ready(scene: Scene):
+def test_a_delayed_batch_of_garbage_fails_and_the_others_become_ready(scene: Scene):
     scene.push("a", "bad", "gone", delay_s=900.0)
     for key in ("waits:/later", "later:q"):
         scene.enemy.zadd(scene.key(key), {scene.run("a"): 1, scene.run("bad"): 0, scene.run("gone"): 0})
@@ -234,7 +234,7 @@ def test_a_delayed_pack_of_garbage_fails_and_the_others_become_ready(scene: Scen
     assert scene.failed_kinds() == ["DamagedRow"]
 
 
-def test_a_pack_of_garbage_hides_none_behind_it_in_a_line(scene: Scene):
+def test_a_batch_of_garbage_hides_none_behind_it_in_a_list(scene: Scene):
     scene.push("bad", "b", "c", delay_s=900.0)
     scene.enemy.hset(scene.key("packs"), "bad", b"garbage")
     assert [one.id for one in scene.store.read_wait_lists([ListHead(LATER, 1)]).heads[0]] == ["b"]

@@ -45,18 +45,18 @@ def test_single_push_writes_three_keys(scene: Scene):
 
 
 @pytest.mark.parametrize("options", [{}, {"unique": "k"}, {"expires_s": 9.0}], ids=["plain", "unique", "expires"])
-def test_a_job_that_goes_its_usual_way_has_no_life_and_its_pack_stays_as_it_is(scene: Scene, options: dict):
+def test_a_job_that_goes_its_usual_way_has_no_life_and_its_batch_stays_as_it_is(scene: Scene, options: dict):
     scene.store.push([job("a", **options)])
-    pack = scene.admin.hget(scene.prefix + "packs", "a")
+    batch = scene.admin.hget(scene.prefix + "packs", "a")
     (taken,) = scene.run()
     assert scene.keys() - {"keys"} == {"packs", "hands:", "moved"}
     scene.end(taken)
     assert scene.keys() == {"packs", "ends", "over:completed"}
-    assert scene.admin.hget(scene.prefix + "packs", "a") == pack
+    assert scene.admin.hget(scene.prefix + "packs", "a") == batch
     assert (scene.store.job("a").attempts, scene.store.job("a").token) == (1, taken.token)
 
 
-def test_a_plain_finish_reads_no_pack(scene: Scene):
+def test_a_plain_finish_reads_no_batch(scene: Scene):
     scene.store.push([job("a")])
     (taken,) = scene.run()
     assert "packs" not in {key for _, key in scene.commands(lambda: scene.end(taken, result=b"\x01"))}
@@ -113,7 +113,7 @@ def test_nothing_stays_of_a_job_that_its_node_has_purged(scene: Scene):
     assert scene.keys() == set()
 
 
-def test_the_end_of_a_purged_pack_leaves_the_new_job_of_its_id_alone(scene: Scene):
+def test_the_end_of_a_purged_batch_leaves_the_new_job_of_its_id_alone(scene: Scene):
     scene.store.push([job("a")])
     scene.store.purge("q")
     assert scene.store.push([job("a")]).new == 1

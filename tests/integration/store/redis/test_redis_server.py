@@ -129,7 +129,7 @@ def test_closed_subscription_leaves_no_channel_or_pending_reply(server: RedisSer
 
 def test_notification_payloads_arrive_whole_and_in_order_for_any_reader(server: RedisServer, monkeypatch):
     """redis-py reads what is long, and with it some of what follows; the socket itself is asked for the rest."""
-    monkeypatch.setattr("callboard.backends.store.redis.notifier._QUIET_S", 3_600.0)  # nothing is found by a later look
+    monkeypatch.setattr("callboard.backends.store.redis.notifier._QUIET_S", 3_600.0)  # nothing is found by a later poll
     with opened(server.url) as store, client(server) as admin:
         notifier, received = store._notifier, queue.SimpleQueue()
         store.listen("words", lambda: received.put(notifier.payload))

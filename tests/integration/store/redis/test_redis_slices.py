@@ -37,7 +37,7 @@ QUEUES = ("q", "r")
 
 @pytest.fixture
 def store(monkeypatch: pytest.MonkeyPatch) -> Iterator[RedisStore]:
-    """A store that looks at 7 rows at a time."""
+    """A store that reads 7 rows at a time."""
     monkeypatch.setattr(reads, "_SCAN_MAX", 7)
     monkeypatch.setattr(operator, "_AT_ONCE", 7)
     made = open_redis(f"{shared.url('redis')}?name=slices-{uuid4().hex}")
@@ -117,7 +117,7 @@ def test_purge_takes_all_that_waited_however_many_are_pushed_meanwhile(store: Re
 
 
 def test_poll_reads_only_due_jobs_and_the_next_one(store: RedisStore):
-    """Several times a second, however many wait: told by the server, and read again."""
+    """Several times a second, however many wait: reported by the server, and read again."""
     epoch = store.begin_term(TermClaim("c", "redis", 1, "boot"))
     store.push([job(n, delay_s=900.0) for n in range(600)])
     with redis.Redis.from_url(shared.url("redis"), protocol=2) as admin:

@@ -1,4 +1,4 @@
-"""The Redis store over TLS. `make lowest` runs it, too: redis-py 5 checks no host's name unless it is told."""
+"""The Redis store over TLS. `make lowest` runs it, too: redis-py 5 checks no host's name by default."""
 
 from __future__ import annotations
 

@@ -18,11 +18,11 @@ OF_KIND = {"mariadb": mariadb_dialect().statements, "mysql": mysql_dialect().sta
 STATEMENTS = OF_KIND["mariadb"]
 JOBS = 12_000
 FEW = 400
-"""Rows that a statement may read: a line has 1,000 at least, and sessions hold 40 in all."""
+"""Rows that a statement may read: a list has 1,000 at least, and sessions hold 40 in all."""
 LONG = {"operator.page_waits", "operator.page_ends", "board.lengths", "kv.lengths"}
-"""Read all of the lines, the state or the kind that is asked for."""
+"""Read all of the lists, the state or the kind that is asked for."""
 WALKS = {"operator.scan_waits", "operator.scan_ends", "aging.ready_after"}
-"""Walk over jobs in the order of their packs until they have enough: operators' statements."""
+"""Walk over jobs in the order of their batches until they have enough: operators' statements."""
 OWN_VALUES = {
     "notifications.send": [Listed([Many(["leader", 7, "me", 7])])],
     "notifications.wait": [Many(["leader"]), Many([7]), "me", 1, 0, 7, 1],
@@ -38,7 +38,7 @@ OWN_VALUES = {
     "producer.insert": [Listed([Many([0, "q1", "app.work", 0, 7, 7, None, None, b"", "new", None, b"", 1])])],
     "dispatch.assign": [1, "q1", "pool", 1, 7, JOBS + 1, 1],
 }
-"""Of statements whose values can't be told by what stands before them."""
+"""Of statements whose values can't be inferred from what stands before them."""
 PLACE = re.compile(r"(?:(LIMIT) |(\w+) (=|IN|<=|>=|>|<|<>) |\((?=\?\d* IS NULL))?\?(\d*)")
 TEXTS = {"id": "j7", "queue": "q1", "line": "q1", "live_node": "n1", "unique_key": "k", "topic": "leader",
          "kind": "expires", "pool": "pool"}
@@ -69,7 +69,7 @@ HEAD = f"{'a' * 28}*"
 PAGE = range(1, 4096, 41)
 """Offsets all over a batch, and in each of its tables."""
 READS_PER_JOB = 40
-"""Most are of the statement's own temporary tables. The pack has 341 runs at least in a table that has any."""
+"""Most are of the statement's own temporary tables. The batch has 341 runs at least in a table that has any."""
 RUNS = {
     "waits": "(line, place, pack, first, till) SELECT 'q1', 1, 1, {run}",
     "hands": """(hand, session, epoch, pack, assigned_ms, plain, alone, queue, pool, first, till)
@@ -110,7 +110,7 @@ def cursor(kind: str):
 
 @pytest.fixture(scope="module", params=[(1, ("ends",)), (1, tuple(RUNS)), (4, tuple(RUNS))], ids=str)
 def cut_up(request, kind: str):
-    """A cursor, and the runs of the only pack: they have one length, and the tables take turns to have them."""
+    """A cursor, and the runs of the only batch: they have one length, and the tables take turns to have them."""
     length, tables = request.param
     with database(kind=kind) as url, closing(connections.connect(parse_address(url))) as raw, raw.cursor() as cursor:
         cursor.execute("""INSERT INTO callboard_packs (pack, due_ms, pushed_ms, at, jobs, priority, id, queue, name,
@@ -140,7 +140,7 @@ def parts_of(kind: str, name: str, number: int = 7, texts: dict[str, str] = TEXT
             value = "q3"
         if column or int(numbered or place) not in values:
             values[int(numbered or place)] = Many([value, value]) if how == "IN" else value
-    if text.startswith("DELETE") and "JSON_TABLE" in text:  # of packs, and places in them
+    if text.startswith("DELETE") and "JSON_TABLE" in text:  # of batches, and offsets in them
         values = {1: Many([number, number]), 2: Many([int("lives" not in text)])}
         values = values if "?2" in text else {1: values[1]}
     elif "JSON_ARRAY" in text:  # of jobs by their ids, or by their refs
@@ -176,7 +176,7 @@ def test_the_server_accepts_each_statement_and_reads_few_rows(kind: str, cursor)
 
 
 @pytest.mark.parametrize("name", BY_PLACE)
-def test_a_job_is_found_without_reading_the_other_runs_of_its_pack(kind: str, cut_up, name: str):
+def test_a_job_is_found_without_reading_the_other_runs_of_its_batch(kind: str, cut_up, name: str):
     cursor, _ = cut_up
     assert run(cursor, [of_page(kind, name)]) <= READS_PER_JOB * len(PAGE)
 

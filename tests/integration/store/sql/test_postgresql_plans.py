@@ -157,7 +157,7 @@ def test_result_waiter_writes_the_job_once_however_often_it_polls():
         assert written[0][0] == AWAITED
 
 
-def test_a_job_that_goes_its_usual_way_changes_no_pack_and_has_no_life():
+def test_a_job_that_goes_its_usual_way_changes_no_batch_and_has_no_life():
     with shared.database("postgresql", prepare) as url, closing(opened(url)) as store:
         epoch, session = store.begin_term(claim()), node_of(store)
         store.push([NewJob(f"job-{number}", "app.work", "q", b"\x80") for number in range(10)])

@@ -72,7 +72,7 @@ def test_rolled_back_or_purged_jobs_can_be_pushed_again(both, form):
 
 
 @pytest.mark.parametrize("both", ["mariadb"], indirect=True)
-def test_a_pack_that_the_callers_snapshot_can_not_see_is_not_doubled(both, monkeypatch):
+def test_a_batch_that_the_callers_snapshot_can_not_see_is_not_doubled(both, monkeypatch):
     store, caller = both
     with caller.cursor() as cursor:
         cursor.execute("SELECT * FROM callboard_packs")  # its snapshot, at REPEATABLE READ

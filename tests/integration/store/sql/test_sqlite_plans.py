@@ -13,7 +13,7 @@ from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 PACKAGE = files("callboard.backends.store.sql")
 STATEMENTS = sqlite_dialect().statements
 RARE = {"operator.scan_ends", "operator.scan_waits", "aging.ready_after"}
-"""Walk over all rows, in order, from one place on: operators' statements."""
+"""Walk over all rows, in order, from one position on: operators' statements."""
 LARGE = re.compile(r"callboard_(packs|waits|hands|ends|lives|notes|keys)")
 
 
@@ -62,6 +62,6 @@ def test_the_order_of_jobs_is_the_indexes(connection, name):
 
 
 @pytest.mark.parametrize("name", [name for name, text in STATEMENTS.items() if "till > j.place" in text])
-def test_the_index_leads_to_a_jobs_run_and_not_only_to_its_pack(connection, name):
+def test_the_index_leads_to_a_jobs_run_and_not_only_to_its_batch(connection, name):
     searches = [step for step in steps(connection, STATEMENTS[name]) if "(pack=? AND till>?)" in step]
     assert len(searches) == STATEMENTS[name].count("till > j.place")

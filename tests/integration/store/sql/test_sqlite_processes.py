@@ -100,7 +100,7 @@ def test_pushers_a_leader_and_workers_share_one_file(path):
             while sum((counts := store.counts(["q"])[0])[1:7]) < total or counts.ready:
                 assert time.monotonic() < deadline_s, counts
                 if not store.assign(epoch, plan).assigned:
-                    notified.wait(1.0)  # as a leader: a slow poll backs up the bell
+                    notified.wait(1.0)  # as a leader: a slow poll backs up notifications
                     notified.clear()
             output_of(first)
             output_of(second)
