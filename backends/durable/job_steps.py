@@ -332,11 +332,11 @@ class JobSteps(RunState):
         self.entity = self.entity or EntityState(self.history, self.context.serial, self.context, loaded)
         return self.entity
 
-    def adopt_state(self, handed: bytes, now_s: float) -> None:
+    def adopt_state(self, saved: bytes, now_s: float) -> None:
         """Take the state that the key's previous job has just saved, in place of a read."""
         from callboard.core.durable.state import from_predecessor  # noqa: PLC0415 - serial jobs only
 
-        if (loaded := from_predecessor(self.context.serial or "", handed, now_s)) is not None:
+        if (loaded := from_predecessor(self.context.serial or "", saved, now_s)) is not None:
             self.load_state(loaded)
 
     def prepare_state(self, definition: JobDefinition, body: Body, *, may_defer: bool) -> None:

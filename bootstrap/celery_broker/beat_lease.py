@@ -33,7 +33,7 @@ _LINE_MAX_BYTES: Final = 4_000
 
 
 @contextmanager
-def standing_for_beat(node: Node, app: str) -> Generator[None]:
+def beat_election(node: Node, app: str) -> Generator[None]:
     """Run an app's beat whenever this node gets the lease."""
     candidate = _Candidate(node, app)
     thread = started(candidate.run, "callboard-beat")

@@ -9,7 +9,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.extras import not_installed
-from callboard.celery_broker.beat_lease import standing_for_beat
+from callboard.celery_broker.beat_lease import beat_election
 from callboard.celery_broker.options import NodeOptions, hostname_of
 from callboard.cli.celery_apps import ask_app, with_app_settings
 from callboard.config.sources import Config
@@ -60,4 +60,4 @@ class CeleryNode:
         for facts in read_nodes(node.parts.store, [options.node]).values():
             for text in facts.get("warnings", ()):
                 node.log.emit("node", "node.celery_unsupported", text=text)
-        return standing_for_beat(node, self._name) if options.beat else nullcontext()
+        return beat_election(node, self._name) if options.beat else nullcontext()

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from callboard.core.records import Outcome, Token
 
 STATE_MAX_BYTES: Final = 512 << 10
-HANDED_MAX_AGE_S: Final = 0.1
+HANDOVER_MAX_AGE_S: Final = 0.1
 """A follower that starts later than this reads the state itself, since an operator may have cleared it."""
 _RESULT: Final = f"{OURS}returned"
 _PAGE: Final = 50
@@ -168,7 +168,7 @@ def for_follower(save: StateSave | None, version: int, now_s: float) -> bytes:
 def from_predecessor(key: str, saved: bytes, now_s: float) -> Loaded | None:
     """Return what `load` would for a job's first run, given the result of `for_follower`. None if that is too old."""
     saved_s, data, version, position, owners = msgspec.msgpack.decode(saved)
-    if now_s - saved_s > HANDED_MAX_AGE_S:
+    if now_s - saved_s > HANDOVER_MAX_AGE_S:
         return None
     return Loaded(key, data, version, None, position, owners_in(owners) if owners else None)
 

@@ -49,7 +49,7 @@ async def count(size):
     if not READS:
         READS.append(load := state.load_many)
         state.load_many = lambda *args: READS.append(args) or load(*args)
-        state.HANDED_MAX_AGE_S = 600
+        state.HANDOVER_MAX_AGE_S = 600
         del JobSteps.complete  # which needs a thread
     own = callboard.current_job().state
     own["n"] = own.get("n", 0) + 1
