@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import islice
 
 import pytest
 from customerkit import before_write, echo, engine_with_files, entries
@@ -15,7 +16,7 @@ from callboard.core.durable import inbox, state_expiry
 from callboard.core.errors import Conflict, StaleEpoch
 from callboard.core.execution import large_results, recalls
 from callboard.core.kv.kinds import AWAITS, STATE
-from callboard.core.kv.values import Change, Put
+from callboard.core.kv.values import Change, Put, Sweep
 from callboard.core.records import JobState
 from callboard.core.storage.retention import RetentionRule, RetentionSettings
 from callboard.core.storage.unused_queues import drop_unused
@@ -169,3 +170,23 @@ def test_queue_that_a_node_has_served_in_between_is_unused_only_since_then(rig):
     assert drop_unused(rig.store, rig.epoch) == []
     rig.clock.advance(40 * DAY_S)
     assert drop_unused(rig.store, rig.epoch) == ["q"]
+
+
+def test_sweep_leaves_a_list_whose_name_is_longer(rig):
+    rig.store.apply_changes([Change([Put(STATE, name, b"", name) for name in ("order:1", "order:12")])])
+    rig.store.apply_changes([Change([Sweep(STATE, "order:1")])])
+    assert [one.id for one in entries(rig.store)[STATE]] == ["order:12"]
+
+
+def test_rerun_retracts_pieces_though_the_job_never_runs_again(engine):
+    @callboard.job(name="conflicts.drafts")
+    def drafts():
+        for name in ("intro", "draft"):
+            current_job().step(name, current_job().emit, name)
+        current_job().receive("end")
+
+    job_id = engine.queue.push(drafts.bind())
+    engine.work()
+    engine.queue.rerun(job_id, "draft")
+    pieces = islice(engine.queue.stream(job_id, timeout=0), 3)
+    assert [(one.step, one.value) for one in pieces] == [("intro", "intro"), ("draft", "draft"), ("draft", None)]

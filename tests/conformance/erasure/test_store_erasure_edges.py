@@ -9,6 +9,7 @@ from durable_rig import DAY_S, Days
 import callboard
 from callboard import current_job
 from callboard.actors.admin.commands import obey
+from callboard.core.codec import encode
 from callboard.core.durable.state_owners import SUFFIX, Owners, folded_labels_of, put_owners
 from callboard.core.erasure import search, traces
 from callboard.core.erasure.customer import Customer, KeyUsers
@@ -74,7 +75,7 @@ def test_state_that_version_1_1_recorded_for_another_tag_stays(engine, rig):
     remove_jobs(engine)
     labels = folded_labels_of(None, ["customer:bolt"])
     rig.store.apply_changes([Change([put_owners("cart", Owners(is_complete=True, common=labels, seen=labels))])])
-    erase(engine, TAG)
+    erase(engine, Customer(tag="customer:acme"))
     assert engine.queue.state("cart") == {"saves": 1}
     assert erase(engine, Customer(tag="customer:bolt")).states == ("cart",)
 
@@ -314,3 +315,29 @@ def test_erased_job_of_a_batch_takes_only_its_own_result(engine, rig, gone):
     rig.store.erase([ids.pop(gone)], rig.store.store_now_ms())
     assert words.pop(gone) not in repr(raw_rows(rig))
     assert list(map(engine.result, ids)) == words
+    assert not any(rig.counts()[1:6])
+
+
+def test_tag_goes_though_anothers_job_has_reused_the_id(engine, rig):
+    engine.queue.push(tagged.bind("acme"), id="reused")
+    remove_jobs(engine)
+    engine.queue.push(tagged.bind("bolt"), id="reused")
+    erase(engine, TAG)
+    assert tags.all_ids(rig.store, TAG.tag) == (set(), set())
+    assert [job.id for job in engine.queue.jobs(tag="customer:bolt")] == ["reused"]
+
+
+def test_events_of_an_open_wake_request_go_even_without_their_job(engine, rig):
+    for name in ("acme", "bolt"):
+        engine.queue.send(engine.queue.push(ask.bind(name), id=name, tenant=name), "early", 1)
+    traces.Traces(rig.store, search.JobSearch(rig.store, ACME), ["acme"]).erase()
+    assert [one.list_name for one in entries(rig.store)["event"]] == ["bolt"]
+
+
+def test_job_that_joined_a_pruned_workflow_goes_by_its_tag(engine, rig):
+    for name in ("acme", "bolt"):
+        rig.push(f"{name}~added")
+        rig.store.apply_changes([Change([Put(tags.TAG, name, encode([[f"{name}~added"]]),
+                                             tags.all_lists(rig.store, f"customer:{name}")[-1])])])
+    erase(engine, TAG)
+    assert [job.id for job in rig.store.jobs(None, None, 9)] == ["bolt~added"]

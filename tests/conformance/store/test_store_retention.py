@@ -13,7 +13,7 @@ from callboard.actors.leader.pruner import Pruner
 from callboard.core.config import NodeConfig
 from callboard.core.durable import state
 from callboard.core.durable.state_expiry import STATE_AGE
-from callboard.core.errors import QueueFull, StoreUnavailable
+from callboard.core.errors import QueueFull, StaleEpoch, StoreUnavailable
 from callboard.core.kv.kinds import STATE
 from callboard.core.kv.values import Change, InList, Put
 from callboard.core.limits.stored_admission import put_ticket
@@ -22,7 +22,7 @@ from callboard.core.records import JobState, OutcomeKind, QueueLimits, Ticket
 from callboard.core.storage.prune_scan import PruneScan
 from callboard.core.storage.retention import RetentionRule, stored_ttl_s
 from callboard.core.storage.stored_retention import RETENTION, read_settings, set_rule
-from callboard.core.storage.unused_queues import drop_if_unused
+from callboard.core.storage.unused_queues import drop_if_unused, drop_unused
 from callboard.reads.retention import deletions
 
 DAY_S = 86_400
@@ -249,3 +249,52 @@ def test_result_ttl_retains_only_a_completed_job(leader: Leader):
     leader.run("a", result_ttl_s=stored_ttl_s(DAY_S))
     leader.run("b", OutcomeKind.FAILED, result_ttl_s=stored_ttl_s(DAY_S))
     assert (leader.prune(61, JobState.COMPLETED), leader.prune(0, JobState.FAILED)) == ("a", "")
+
+
+def test_deposed_leader_prunes_nothing(leader: Leader):
+    rig, epoch = leader.rig, leader.rig.epoch
+    leader.cancel("q", "a")
+    rig.clock.advance(2 * DAY_S)
+    rig.depose()
+    with pytest.raises(StaleEpoch):
+        rig.store.prune(epoch, 100)
+    assert rig.state("a") is JobState.CANCELLED
+
+
+def test_pruning_passes_retained_jobs_that_ended_in_the_same_millisecond(leader: Leader):
+    rig, scan = leader.rig, PruneScan()
+    leader.set("kept", completed_s=7 * DAY_S)
+    for name, queue in zip("abcde", ("kept", "kept", "kept", "q", "kept"), strict=True):
+        rig.push(name, queue=queue)
+        rig.store.cancel(name)
+    rig.clock.advance(2 * DAY_S)
+    scan.settings = read_settings(rig.store)
+    for _ in range(6):
+        rig.store.prune(rig.epoch, 1, scan)
+    assert sorted(ids(rig.store.jobs(JobState.CANCELLED, None, 9))) == list("abce")
+
+
+def test_jobs_that_are_pruned_while_a_queue_is_counted_do_not_count(leader: Leader, monkeypatch):
+    monkeypatch.setattr("callboard.backends.store.redis.prune._SCAN_MAX", 2)
+    leader.set("own", completed_s=10, completed_max=3, completed_min_age_s=1)
+    leader.set("other", completed_max=1, completed_min_age_s=1)
+    leader.cancel("own", "abc")
+    leader.rig.clock.advance(20)
+    leader.cancel("own", "def")
+    leader.cancel("other", "gh")
+    assert leader.prune(2) == "defh"
+
+
+def test_queue_with_as_many_completed_as_cancelled_jobs_is_in_use(leader: Leader):
+    def use(completed, cancelled):
+        leader.run(completed)
+        leader.cancel("q", cancelled)
+        store.close_session(store.sessions()[0].session)
+        assert not store.drop_queue("q")
+        store.prune_finished()
+        return drop_unused(store, leader.rig.epoch)
+
+    store = leader.rig.store
+    use("a", "b")
+    leader.rig.clock.advance(40 * DAY_S)
+    assert use("c", "d") == []

@@ -113,6 +113,7 @@ def test_completed_jobs_with_steps_give_way_to_a_push(server: RedisServer, caplo
         push(store, *[f"new{number}" for number in range(20)])
         assert [store.job(name) is not None for name in ("pinned", names[0], names[-1])] == [True, False, True]
         assert "pruned early" in caplog.text
+        assert store.push([NewJob(names[0], "app.work", "q", b"")]).new == 0, "its id is still known"
         with pytest.raises(StoreUnavailable, match="memory is full"):
             push(store, *[f"more{number}" for number in range(COUNT)])
         assert not store.jobs(JobState.COMPLETED, None, 1)
