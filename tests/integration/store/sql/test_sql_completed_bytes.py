@@ -13,6 +13,8 @@ from storesteps import claim, finish_all, node_of, plan
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql import prune
 from callboard.core.records import NewJob, NewJobs
+from callboard.core.storage.prune_scan import PruneScan
+from callboard.core.storage.retention import RetentionRule, RetentionSettings
 from callboard.stores import migrate_store, open_store
 
 SIZE = 20_000
@@ -110,3 +112,14 @@ def test_a_few_large_ones_among_many_small_ones_are_met(url, monkeypatch):
         left = jobs.carrying(*(f"large-{batch}-{number}" for batch in range(20) for number in range(5)))
         assert 10 <= len(left) <= 50
         assert left[-1] == "large-19-4"
+
+
+def test_jobs_that_the_same_call_prunes_cost_others_no_arguments(url):
+    scan = PruneScan()
+    scan.settings = RetentionSettings({"": RetentionRule(completed_max=3, completed_min_age_s=0)})
+    with closing(open_store(url, SystemClock(), spare_max_bytes=3 * SIZE)) as store:
+        jobs = Jobs(store)
+        for name in "abcde":
+            jobs.run(name)
+        store.prune(jobs.epoch, 100, scan)
+        assert (store.job("b"), jobs.carrying(*"cde")) == (None, list("cde"))
