@@ -114,7 +114,8 @@ def test_a_few_large_ones_among_many_small_ones_are_met(url, monkeypatch):
         assert left[-1] == "large-19-4"
 
 
-def test_jobs_that_the_same_call_prunes_cost_others_no_arguments(url):
+def test_jobs_that_the_same_call_prunes_cost_others_no_arguments(url, monkeypatch):
+    monkeypatch.setattr(prune, "FEWEST", 1)
     scan = PruneScan()
     scan.settings = RetentionSettings({"": RetentionRule(completed_max=3, completed_min_age_s=0)})
     with closing(open_store(url, SystemClock(), spare_max_bytes=3 * SIZE)) as store:
