@@ -467,6 +467,8 @@ class JobSteps(RunState):
 
     @property
     def _has_unwritten_reports(self) -> bool:
+        if not self.history.is_dirty:
+            return False
         reports = self.history.warnings, self.history.attempts, self.history.asking
         return any(self.history.has_unwritten(entries.key()) for entries in reports)
 

@@ -127,6 +127,8 @@ class StepCall(Checkpoint):
     @property
     def retrying(self) -> list[str]:
         """Its own name, and those of the steps around it."""
+        if self.call.outer is None:
+            return [self.name]
         return [self.name, *(call.name for call in self.call.outer_calls)]
 
     def attempt(self) -> None:
@@ -344,6 +346,9 @@ class StepCall(Checkpoint):
 
     def _record_running(self) -> None:
         attempts = list(self.state.attempts)[: _NAMED_MAX + 1]
+        if len(attempts) <= 1:  # the usual case, twice in each step
+            self.state.execution.record_steps(repr(attempts[0].name) if attempts else "")
+            return
         names = sorted(repr(one.name) for one in attempts if not one.inner)
         if len(attempts) > _NAMED_MAX:
             names[_NAMED_MAX:] = ["another"]

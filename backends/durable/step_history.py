@@ -402,15 +402,19 @@ class StepHistory(History):
                     pieces: Change | None = None) -> PageWrite:
         """Return a write over the last page as this run knows it, so that a copy which arrives late changes nothing."""
         job_id, last, pages = self._job_id, len(self._pages) - 1, with_entries(self._pages, new, self._all_read_small)
-        puts = [put_steps(job_id, None if page is self._pages[-1] else pack_steps(page, next(reversed(new))), number)
-                for number, page in enumerate(pages, last)] + [one for one in also if not isinstance(one, Move)]
-        if begins_saga := not self.is_saga and any(put.kind == UNDO for put in puts):
-            puts.append(put_saga(job_id, SAGA_CHECK_MS, b""))
-        change = Change(puts, [Expect(STEP, page_id(job_id, last), self._version)], run=self.run,
-                        moves=tuple(one for one in also if isinstance(one, Move)),
-                        notify=(TOPIC,) * bool(also and any(put.kind == SAGA for put in puts)))
-        if also and any(name.startswith(self.published.key()) for name in new):
-            change = change._replace(notify=[*change.notify, f"job-{job_id}"])
+        puts: list[Put | Drop] = [
+            put_steps(job_id, None if page is self._pages[-1] else pack_steps(page, next(reversed(new))), number)
+            for number, page in enumerate(pages, last)]
+        change = Change(puts, [Expect(STEP, page_id(job_id, last), self._version)], run=self.run)
+        begins_saga = False
+        if also:
+            puts = [*puts, *(one for one in also if not isinstance(one, Move))]
+            if begins_saga := not self.is_saga and any(put.kind == UNDO for put in puts):
+                puts.append(put_saga(job_id, SAGA_CHECK_MS, b""))
+            change = change._replace(writes=puts, moves=tuple(one for one in also if isinstance(one, Move)),
+                                     notify=(TOPIC,) if any(put.kind == SAGA for put in puts) else ())
+            if any(name.startswith(self.published.key()) for name in new):
+                change = change._replace(notify=[*change.notify, f"job-{job_id}"])
         if pieces is not None:
             change = change._replace(writes=[*puts, *pieces.writes], expects=[*change.expects, *pieces.expects],
                                      notify=[*change.notify, *pieces.notify])

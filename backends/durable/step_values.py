@@ -13,11 +13,13 @@ from uuid import UUID
 from callboard.core.definitions.custom_types import plain_number
 from callboard.core.durable.steps import decode_step, encode_step
 from callboard.core.errors import CodecError, Unserialisable
-from callboard.core.execution.result import encode_typed, packed_in
+from callboard.core.execution.result import encode_result, encode_typed, packed_in
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+_NONE: Final = encode_result(None)
+"""The result of most steps that run for their effect."""
 _LABEL: Final = "value with UUIDs, dates or times"
 _PARSERS: Final[dict[str, Callable[[str], object]]] = {
     "UUID": UUID, "datetime": datetime.fromisoformat, "date": date.fromisoformat, "time": time.fromisoformat}
@@ -64,6 +66,8 @@ def untag(data: Any, other: Callable[[Any], object] = _unknown) -> Any:
 
 def encode_value(name: str, function: Callable[..., Any], value: object) -> bytes:
     """Encode what a step returned: as plain data, by its annotation, or else with tags. Raises Unserialisable."""
+    if value is None:
+        return _NONE
     try:
         return encode_step(name, function, value)
     except Unserialisable:
@@ -74,6 +78,8 @@ def encode_value(name: str, function: Callable[..., Any], value: object) -> byte
 
 def decode_value(name: str, function: Callable[..., Any], data: bytes) -> Any:
     """Decode the output of `encode_value`. Raises as `decode_step`."""
+    if data == _NONE:
+        return None
     if data.endswith(_LABEL.encode()) and (packed := packed_in(data)).label == _LABEL:
         return untag(packed.value)
     return decode_step(name, function, data)

@@ -15,7 +15,7 @@ from callboard.backends.durable.run_state import cleaning_up, current_step, star
 from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.executors.runs.programs import Programs, all_started
 from callboard.backends.interpreter.imported import imported
-from callboard.backends.interpreter.patches import install
+from callboard.backends.interpreter.patches import install, is_installed
 from callboard.core.job import job_here, lend_job, run_for_job
 
 if TYPE_CHECKING:
@@ -126,7 +126,7 @@ def _counting(submit: Callable[..., Any]) -> Callable[..., Any]:
 
 def follow_subprocesses() -> None:
     """Record which run and step start each subprocess, and wait for it. The audit hook does not give the process."""
-    if hasattr(_POPEN, "__mro__"):  # a test may have replaced it
+    if not is_installed(_POPEN, "communicate") and hasattr(_POPEN, "__mro__"):  # a test may have replaced it
         install("subprocess:Popen", _starting, "__init__", owner=_POPEN)
         install("subprocess:Popen", _waiting, "wait", "communicate", owner=_POPEN)
 

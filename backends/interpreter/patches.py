@@ -85,6 +85,11 @@ def install(target: str, wrap: Callable[[Any], object], *only: str, owner: objec
                 setattr(owner, name, pair[1])
 
 
+def is_installed(owner: object, name: str) -> bool:
+    """Return True if this function has been wrapped."""
+    return (owner, name) in _installed
+
+
 @contextmanager
 def temporary() -> Generator[None]:
     """Restore the originals when the last such block of any thread ends."""

@@ -187,9 +187,15 @@ def commit_request(changes: Sequence[Change]) -> bytes | None:
 
 def _commit_fields(change: Change) -> tuple[object, ...]:
     """Return what is sent of a change. Puts and drops travel apart, so it has only the last write of each entry."""
-    writes = {write[:2]: write for write in change.writes}.values()
-    return ([put for put in writes if isinstance(put, Put)], [drop for drop in writes if isinstance(drop, Drop)],
-            change.expects, change.run, change.notify, change.owner)
+    writes = {write[:2]: write for write in change.writes}.values() if len(change.writes) > 1 else change.writes
+    puts: list[Put] = []
+    drops: list[Drop] = []
+    for write in writes:
+        if isinstance(write, Put):
+            puts.append(write)
+        elif isinstance(write, Drop):
+            drops.append(write)
+    return puts, drops, change.expects, change.run, change.notify, change.owner
 
 
 def decode_commit(body: memoryview) -> list[Change] | None:

@@ -73,8 +73,13 @@ class _Field(Generic[T]):
     def __init__(self, prefix: str, codec: _Codec[T]) -> None:
         self._prefix, self._codec = prefix, codec
 
+    def __set_name__(self, _owner: type, name: str) -> None:
+        self._name = name
+
     def __get__(self, history: History, _owner: object) -> Entries[T]:
-        return Entries(history, self._prefix, self._codec)
+        entries = Entries(history, self._prefix, self._codec)
+        setattr(history, self._name, entries)  # each step reads several fields
+        return entries
 
 
 class History:
