@@ -100,7 +100,9 @@ def add_customer(engine, name):
 
 
 def entries(store):
-    return {kind: found for kind in KINDS if (found := [one for page in scan(store, kind, 500) for one in page])}
+    """Return all entries by kind. They are sorted, since a scan on Redis has no stable order, and may repeat some."""
+    found = {kind: {one for page in scan(store, kind, 500) for one in page} for kind in KINDS}
+    return {kind: sorted(some) for kind, some in found.items() if some}
 
 
 def before_write(monkeypatch, store, action):
