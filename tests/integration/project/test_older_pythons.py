@@ -35,7 +35,7 @@ for module, name in ((os, "pidfd_open"), (os, "memfd_create"), (signal, "pidfd_s
     if hasattr(module, name):
         delattr(module, name)
 """
-SUITES = ("executor_host", "executor_resting", "executor_death", "executor_ends", "worker_main", "worker_callbacks")
+SUITES = ("executor_host", "executor_guard", "executor_death", "executor_ends", "worker_main", "worker_callbacks")
 """Those in which processes start, end, and are seen to end: a minute of CPU time."""
 
 
