@@ -97,7 +97,9 @@ async def nothing_async():
 
 
 @job
-def record(path, text):
+def record(path, text, seconds=0):
+    if seconds:
+        time.sleep(seconds)
     append_line(path, text)
 
 

@@ -190,11 +190,12 @@ def test_jobs_queued_in_processes_do_not_start_after_the_lease_expires(rig, tmp_
     for _ in range(30):
         rig.run("record", path=str(path), text="warm")
     rig.pool.set_lease(CLOCK.boot_s() + 0.02)
-    tokens = rig.submit(*(rig.job("record", path=str(path), text=str(n)) for n in range(1_000)))
+    # Together they outlast the lease on any machine.
+    tokens = rig.submit(*(rig.job("record", path=str(path), text=str(n), seconds=0.001) for n in range(1_000)))
     eventually(lambda: CLOCK.boot_s() > rig.pool._context.lease_ns / 1e9, 5, "the lease has passed")
     kinds = rig.kinds(tokens)
     ran = [line for line in lines(path) if line != "warm"]
-    assert len(ran) == kinds.count(EndKind.COMPLETED) < 1_000
+    assert len(ran) == kinds.count(EndKind.COMPLETED) <= 42, "two slots start 21 each within the lease"
     assert kinds.count(EndKind.NOT_STARTED) == 1_000 - len(ran)
 
 
