@@ -20,6 +20,7 @@ from servers.process import HOST, Server, free_port
 RECIPE = Recipe("consul", ("consul",), ("consul",), suite="bullseye")  # no later release of Debian's has it
 _READY_S = 60.0
 _PROBE = "ready"
+_EXPIRIES = 2
 
 
 @dataclass(frozen=True)
@@ -47,7 +48,7 @@ class ConsulServer(Server):
     def __init__(self, options: ConsulOptions | None = None) -> None:
         self.options = options or ConsulOptions()
         self._ports: tuple[int, int, int] = (0, 0, 0)
-        self._prompt = False
+        self._expiries = 0
         super().__init__(find(RECIPE))
         self.password = canaries.keep(self.options.token or str(uuid.uuid4()))
 
@@ -126,19 +127,28 @@ class ConsulServer(Server):
         if self.options.peers:
             return True
         checks = self.ask(f"health/node/server-{self.options.number}") if leader else []
-        return bool(checks) and self.ask("kv/ready", "", "PUT") is True and (self._prompt or self._shows_expiry())
+        return bool(checks) and self.ask("kv/ready", "", "PUT") is True and self._reports_expiry()
 
-    def _shows_expiry(self) -> bool:
-        """Return whether an ended check is shown as such: an agent reports late for up to 3 s after a start.
+    def _reports_expiry(self) -> bool:
+        """Return whether the agent has reported two expired checks, one after the other, to the server.
 
-        Leases would end as much later than their ttl.
+        A new agent syncs once, and then pauses for up to 3 s, in which no lease ends. That first sync can report the
+        first expiry, so only the second shows that the pause is over.
         """
-        if not (found := self.ask(f"health/checks/{_PROBE}")):
-            self.ask("agent/service/register", {"Name": _PROBE, "Check": {"TTL": "100ms", "Status": "passing"}}, "PUT")
-        self._prompt = any(check["Status"] == "critical" for check in found)
-        if self._prompt:
-            self.ask(f"agent/service/deregister/{_PROBE}", verb="PUT")
-        return self._prompt
+        if self._expiries < _EXPIRIES:
+            self._expiries += self._await_expiry()
+        return self._expiries >= _EXPIRIES
+
+    def _await_expiry(self) -> bool:
+        """Let a check expire. Return False if it expired so early that its registration may have reported that."""
+        def statuses() -> list[str]:
+            return [check["Status"] for check in self.ask(f"health/checks/{_PROBE}")]
+
+        self.ask("agent/service/register", {"Name": _PROBE, "Check": {"TTL": "100ms", "Status": "passing"}}, "PUT")
+        was_passing = statuses() == ["passing"]
+        eventually(lambda: statuses() == ["critical"], _READY_S, "the agent reports an expired check")
+        self.ask(f"agent/service/deregister/{_PROBE}", verb="PUT")
+        return was_passing
 
     def token(self, rules: str) -> str:
         """A new token with these rules alone."""
