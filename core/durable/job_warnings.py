@@ -20,11 +20,11 @@ if TYPE_CHECKING:
 
 WarningCode = Literal[
     "arguments_changed", "chat_turn_dropped", "child_not_resumed", "child_not_retried", "child_not_undone",
-    "compensation_not_copied", "context_not_restored", "error_after_commit", "error_incomplete", "event_reused",
-    "left_running", "messages_reordered", "provider_refused", "push_dropped", "result_lost", "state_changed_in_step",
-    "step_abandoned", "step_not_retried", "step_options_ignored", "step_overran", "step_skipped", "step_still_running",
-    "step_timeout_too_long", "stream_not_replayed", "stream_reordered", "timeout_ignored", "too_many_warnings",
-    "turn_not_kept", "unreadable", "usage_refused", "write_outside_transaction",
+    "child_order_unknown", "compensation_not_copied", "context_not_restored", "error_after_commit", "error_incomplete",
+    "event_reused", "left_running", "messages_reordered", "provider_refused", "push_dropped", "result_lost",
+    "state_changed_in_step", "step_abandoned", "step_not_retried", "step_options_ignored", "step_overran",
+    "step_skipped", "step_still_running", "step_timeout_too_long", "stream_not_replayed", "stream_reordered",
+    "timeout_ignored", "too_many_warnings", "turn_not_kept", "unreadable", "usage_refused", "write_outside_transaction",
 ]
 WARNINGS_MAX: Final = 20
 MESSAGE_MAX: Final = 1_000
@@ -82,6 +82,9 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
     "result_lost": Rule(warns="the job completed, but its [result](results.md) could not be stored"),
     "messages_reordered": Rule(
         warns="after a fork or rerun, a cancelled take waits again, and may get a newer [message](inbox.md) first"),
+    "child_order_unknown": Rule(
+        warns="a [fork or rerun](repair.md) starts at a gathered child that was pruned before the job stored its "
+              "result; other such children keep their results, even if they ended later"),
     "compensation_not_copied": Rule(
         warns="a [fork](repair.md) lacks a compensation that a kept step registered within itself"),
     "chat_turn_dropped": Rule(

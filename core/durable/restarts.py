@@ -216,8 +216,11 @@ def _rewind(action: Action, stored: StoredJob, step: str | None, not_completed: 
     results: dict[str, dict[str, bytes]] = {}
     if action == "fork" or step in open_children(history):
         results = missing_results(stored.store, job, history)
+    pruned = [name for name in not_completed if name in results]
+    # Pruned children have left no times to compare. Keeping them can be corrected later; repeating them can't.
+    unordered = tuple(name for name in pruned if name != step) if step in pruned else ()
     if step in results:  # the order of their ends decides which start again
-        history = whole([history, *results.values()])
+        history = whole([history, *(results[name] for name in unordered), *results.values()])
     lost = [name for name in not_completed if name not in results]
     rewound = rewind(job.id, history, step, lost if action == "fork" else ())
     for name, entries in results.items():
@@ -226,13 +229,17 @@ def _rewind(action: Action, stored: StoredJob, step: str | None, not_completed: 
         else:
             for entry in entries:
                 rewound.history.pop(entry, None)
-    return rewound
+    return rewound._replace(unordered=unordered)
 
 
 def _warnings(action: Action, rewound: Rewound) -> list[JobWarning]:
     warnings = [JobWarning("messages_reordered", name, (
         f"{name!r} was cancelled and waits again, so it may get a newer message before those that later takes keep"))
         for name in rewound.overtaking[:1]]
+    warnings += [JobWarning("child_order_unknown", name, (
+        f"pruned children keep their results ({len(rewound.unordered)}, such as {name!r}), though they may have ended "
+        "after the child that starts again: to repeat them, restart from an earlier step, or push a new job"))
+        for name in rewound.unordered[:1]]
     if action == "fork":
         nested = dict.fromkeys(key.partition(" ")[2] for key in named(rewound.history, history_format.REGISTERED))
         warnings += [JobWarning("compensation_not_copied", name, (

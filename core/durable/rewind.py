@@ -30,12 +30,14 @@ class Rewound(NamedTuple):
         kept: The names of the steps, waits and children that keep their outcomes, in order.
         again: The names of those that start again.
         overtaking: The takes that start again, though a later one keeps its messages.
+        unordered: The children that are kept because it is unknown whether they ended before the step.
     """
 
     history: dict[str, bytes]
     kept: tuple[str, ...]
     again: tuple[str, ...]
     overtaking: tuple[str, ...]
+    unordered: tuple[str, ...] = ()
 
 
 def rewind(job_id: str, history: Mapping[str, bytes], step: str | None, lost: Collection[str] = ()) -> Rewound:

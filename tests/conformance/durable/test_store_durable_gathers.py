@@ -219,6 +219,25 @@ def test_a_restart_from_such_a_child_keeps_those_that_completed_before_it(days, 
     assert (RAN, days.result(job_id)) == ([0, 1, 3, 4] if action == "fork" else [0, 1], values)
 
 
+@pytest.mark.parametrize("action", ["fork", "rerun"])
+@pytest.mark.parametrize(("completed", "warnings"), [([2, 1, 0], ["child_order_unknown"]), ([1], [])])
+def test_a_restart_from_a_pruned_child_repeats_no_other_pruned_child(days, action, completed, warnings):
+    job_id, outcomes = start(days, values := list(range(5)))
+    unfinished = [n for n in values if n not in completed]
+    if action == "fork":
+        days.rig.store.prune_finished(until_ms=cancel_after(days, job_id, outcomes, completed))
+        job_id = days.queue.fork(job_id, "child 1")
+    else:
+        replays_after(days, [outcomes[n] for n in completed])
+        days.rig.store.prune_finished()
+        RAN.clear()
+        days.queue.rerun(job_id, "child 1")
+        replays_after(days, [outcomes[n] for n in unfinished])
+    days.work()
+    assert (RAN, days.result(job_id)) == (sorted([1, *unfinished]) if action == "fork" else [1], values)
+    assert [warning.code for warning in days.queue.job(job_id).warnings] == warnings
+
+
 def test_each_child_keeps_its_own_outcome(days):
     job_id = days.queue.push(parent.bind([None, "large", "fails", {"a": [1]}, 0], "errors"))
     days.work()
