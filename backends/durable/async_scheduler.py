@@ -227,7 +227,10 @@ class Scheduler:
             self._state.load()
             await self._state.with_retries_async(partial(self._waits.prepare, children))
         if self._children is not None:
-            self._report_failed_pushes(self._failed[:failed_before], [*self._failed[failed_before:], *children])
+            # A task that has just got its turn has not run yet, so its wait is not among the failed ones.
+            granted = [turn.wait for turn in self._turns if turn.is_over and not turn.future.cancelled()]
+            self._report_failed_pushes(self._failed[:failed_before],
+                                       [*self._failed[failed_before:], *granted, *children])
 
     def _report_failed_pushes(self, before_return: Sequence[Wait], after_return: Sequence[Wait]) -> None:
         """Raise the error of a push that the job could not see. Only warn if it has handled another one."""
