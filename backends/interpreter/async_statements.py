@@ -69,11 +69,11 @@ class _SqliteCall:
         is_abandoned: True once its connection is being closed or rolled back.
     """
 
-    def __init__(self, connection: Any, attempt: Attempt) -> None:
-        self._connection, self._attempt = connection, attempt
+    def __init__(self, connection: Any, attempt: Attempt, receiver: Any) -> None:
+        self._connection, self._attempt, self._receiver = connection, attempt, receiver
         self._raw = vars(connection).get("_connection")
         self._mutex, self._ended = threading.Lock(), threading.Event()
-        self._has_begun = self.is_abandoned = False
+        self._has_begun = self._closes_cursor = self.is_abandoned = False
 
     def run(self, function: Callable[[], Any]) -> Any:
         self._has_begun = True
@@ -82,6 +82,16 @@ class _SqliteCall:
         finally:
             with self._mutex:  # so that no interrupt meets the next statement
                 self._ended.set()
+            if self._closes_cursor:
+                self._receiver.close()
+
+    def defer_close(self, cursor: object) -> bool:
+        """Have this call close its cursor when it ends. Return False if it has ended, or is another cursor's."""
+        with self._mutex:
+            if cursor is not self._receiver or self._ended.is_set():
+                return False
+            self._closes_cursor = True
+            return True
 
     def cancel(self) -> None:
         """Keep the step from ending before this call, and interrupt it once nobody can want its outcome."""
@@ -112,14 +122,18 @@ def _interrupting(execute: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(execute)
     async def execute_for_step(connection: Any, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         step, ends = current_step.get(), getattr(function, "__name__", "") in {"close", "rollback"}
-        is_of_connection = getattr(function, "__self__", None) is vars(connection).get("_connection")
-        if ends and is_of_connection and (earlier := _cancelled.get(connection)) is not None:
-            earlier.is_abandoned = True
+        receiver = getattr(function, "__self__", None)
+        is_of_connection = receiver is vars(connection).get("_connection")
+        if ends and (earlier := _cancelled.get(connection)) is not None:
+            if is_of_connection:
+                earlier.is_abandoned = True
+            elif earlier.defer_close(receiver):  # a caller that waited for it would never get to the rollback
+                return None
         if ends and is_of_connection and step is not None and function.__name__ == "close":
             function = functools.partial(_close, vars(connection)["_connection"])
         if ends or step is None or step.attempt is None:
             return await execute(connection, function, *args, **kwargs)
-        call = _SqliteCall(connection, step.attempt)
+        call = _SqliteCall(connection, step.attempt, receiver)
         try:
             return await execute(connection, call.run, functools.partial(function, *args, **kwargs))
         except asyncio.CancelledError:

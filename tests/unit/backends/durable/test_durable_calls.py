@@ -4,12 +4,14 @@ import asyncio
 import copy
 import dataclasses
 import sqlite3
+import threading
 import uuid
 from contextlib import closing, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import partial, wraps
 
+import aiosqlite
 import pytest
 import sqlalchemy
 from durablekit import as_job, open_lab
@@ -233,14 +235,45 @@ def test_tasks_left_at_the_return_push_their_children_and_report_their_steps(lab
     assert (lab.start(sign_up), lab.did, warnings_of(lab)) == (["completed"], ["mail"], [("step_abandoned", "audit")])
 
 
-@pytest.fixture(params=["in threads", "at once"])
+def test_a_cancelled_aiosqlite_statement_does_not_hold_up_its_cursors_close(lab):
+    """SQLAlchemy from 2.1.10 closes the cursor before the connection, whose close interrupts the statement."""
+    is_closed = threading.Event()
+
+    async def insert():
+        async def blocked():
+            async with cursor:
+                await cursor.execute("INSERT INTO seats VALUES (block())")
+
+        def block():
+            task.get_loop().call_soon_threadsafe(task.cancel)
+            return is_closed.wait(10)
+
+        async with aiosqlite.connect(":memory:") as db:
+            await db.create_function("block", 0, block)
+            await db.execute("CREATE TABLE seats (n)")
+            cursor = await db.execute("INSERT INTO seats VALUES (7)")
+            await asyncio.wait([task := asyncio.create_task(blocked())])
+            is_closed.set()
+            with pytest.raises(sqlite3.ProgrammingError, match="closed cursor"):
+                await cursor.fetchall()
+            lab.do(await db.execute_fetchall("SELECT n FROM seats"))  # the transaction was not undone
+
+    async def book():
+        await current_job().astep("insert", insert)
+
+    assert (lab.start(book, max_attempts=1), lab.did) == (["completed"], [[(7,), (True,)]])
+
+
+@pytest.fixture(params=["in threads", *range(8)])
 def store_calls(request, monkeypatch):
-    """A quick store lets a task get its error while the job is returning."""
-    async def at_once(_state, call):
+    """A store that answers after a few loop iterations lets a task get its error at each point of the job's return."""
+    async def answer(_state, call):
+        for _ in range(request.param):
+            await asyncio.sleep(0)
         return call()
 
-    if request.param == "at once":
-        monkeypatch.setattr("callboard.backends.durable.run_state.RunState.with_retries_async", at_once)
+    if request.param != "in threads":
+        monkeypatch.setattr("callboard.backends.durable.run_state.RunState.with_retries_async", answer)
 
 
 def refused_push(name):
