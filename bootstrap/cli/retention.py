@@ -13,6 +13,7 @@ from callboard.cli.tables import table
 from callboard.config.sources import Config
 from callboard.core.checks import did_you_mean
 from callboard.core.cluster.command_check import check_command
+from callboard.core.errors import InvalidArgument
 from callboard.core.messages import SetRetention
 from callboard.core.storage.retention import STORE, RetentionRule, age_text
 from callboard.core.storage.stored_retention import read_settings
@@ -28,7 +29,11 @@ _FIELDS = {field.removesuffix("_s"): field for field in RetentionRule._fields}
 
 def _age_s(text: str) -> float:
     """Parse an age. It needs a unit, since `30` that was meant as days would delete nearly everything."""
-    if (found := age_s(text)) is None:
+    try:
+        found = age_s(text)
+    except InvalidArgument as error:  # click 8.1 drops the text of a ValueError
+        raise click.BadParameter(str(error)) from error
+    if found is None:
         raise click.BadParameter(f"{quoted(text)} is not an age with a unit, such as 90s, 12h or 30d")
     return found
 

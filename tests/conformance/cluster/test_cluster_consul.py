@@ -312,7 +312,7 @@ def test_services_that_are_no_nodes_are_left_out(site, caplog):
     with caplog.at_level(logging.WARNING):
         eventually(lambda: len(a._members._rows()) == len(hostile) + 2, WAIT_S, "all are there")
         assert a.nodes() == (node("good"),)
-    assert caplog.text.count("is malformed") == len(hostile)
+    assert caplog.text.count("is malformed, left out") == len(hostile)
     for n in [*range(len(hostile)), "bare"]:
         site.client.put(f"agent/service/deregister/{site.name}-node-{n}")
     a.unregister("boot-good")

@@ -32,7 +32,9 @@ def address(monkeypatch):
     {"ssl": {"capath": "d"}}, {"ssl": {"ca": "f", "check_hostname": False}},
     {"ssl": {"ca": "f", "verify_mode": ssl.CERT_REQUIRED}}, {"ssl": {"ca": "f"}, "ssl_verify_cert": False},
     {"ssl_ca": "f", "ssl_verify_cert": True}, {"ssl_ca": "f", "ssl_verify_cert": False},
-    {"ssl_ca": "f", "ssl_verify_identity": True}, {"port": 3307, "init_command": "SET sql_mode='ANSI'"}], ids=str)
+    pytest.param({"ssl_ca": "f", "ssl_verify_identity": True}, marks=pytest.mark.skipif(
+        pymysql.VERSION[:3] == (1, 2, 0), reason="this PyMySQL itself raises for these options")),
+    {"port": 3307, "init_command": "SET sql_mode='ANSI'"}], ids=str)
 def test_mysql_store_checks_what_pymysql_checks(address, options, monkeypatch):
     def checks(arguments):
         driver = pymysql.connect(**arguments, defer_connect=True)
