@@ -99,7 +99,7 @@ async def nothing_async():
 @job
 def record(path, text, seconds=0):
     if seconds:
-        time.sleep(seconds)
+        time.sleep(seconds)  # the job's work, which bounds how many jobs fit into a lease
     append_line(path, text)
 
 
