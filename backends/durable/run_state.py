@@ -166,7 +166,6 @@ class RunState:
         stopped_attempts: Those that were stopped, until their work has ended.
         last_step: The last step that this run has finished, without nested ones and cleanup.
         changed_by_steps: The arguments that a step has changed, by their ids.
-        skipped_calls: The number of calls that a stop has kept from running.
         is_over: True once nothing more that the job sees is to be stored.
         misuse: The error with which the job fails permanently.
         has_unfit_arguments: True if the job's own arguments can't be read by its annotations.
@@ -195,7 +194,6 @@ class RunState:
         self.stopped_attempts: set[Attempt] = set()
         self.last_step = ""
         self.changed_by_steps: dict[int, object] = {}
-        self.skipped_calls = 0
         self.concurrent = False
         self.misuse: PermanentError | None = None
         self.has_unfit_arguments = False

@@ -24,8 +24,6 @@ WAIT_MAX_S: Final = 30.0
 """The longest wait for the threads and tasks of a stopped step."""
 _STUCK_S: Final = 1.5
 """The time after a job's stop at which its running steps are reported. By default, the kill comes after 2 s."""
-CAUGHT_MAX: Final = 10
-"""The skipped calls after which `except Exception` no longer sees a stop, so that an endless retry loop is left."""
 _POLL_S: Final = 0.05
 """Nothing signals the end of a subprocess's child, or that a thread has begun another statement."""
 
@@ -56,12 +54,11 @@ def admit(call: DurableCall) -> None:
     if call.is_cleanup:
         return
     state = call.state
-    state.skipped_calls += 1
     if is_unwinding() and not state.history.knows(call.name):
         state.add_warning("step_skipped", call.name, (
             f"{call.name!r} was skipped in the handler of a cancel, timeout or snooze: if it is cleanup, end that "
             "block with `raise`, or use job.compensate"))
-    raise_stop(state, error)
+    raise_stop(state, error, has_run=False)
 
 
 def stop_from(call: DurableCall, error: Exception) -> NoReturn:
@@ -73,11 +70,11 @@ def stop_from(call: DurableCall, error: Exception) -> NoReturn:
     for outer in call.outer_calls:
         if outer.attempt is not None:
             outer.attempt.stop(outer.attempt.thread)
-    raise_stop(call.state, execution.stopped.with_traceback(error.__traceback__))
+    raise_stop(call.state, execution.stopped.with_traceback(error.__traceback__), has_run=True)
 
 
-def raise_stop(state: RunState, error: Exception) -> NoReturn:
-    """Raise a stop in the job's code. In a strict job, it passes `except Exception`."""
+def raise_stop(state: RunState, error: Exception, *, has_run: bool) -> NoReturn:
+    """Raise a stop in the job's code. It passes `except Exception` if the job is strict, or the call has not run."""
     if type(threading.current_thread()).__module__ == "multiprocessing.dummy":  # a BaseException would hang its pool
         raise error
     if in_loop():
@@ -88,7 +85,7 @@ def raise_stop(state: RunState, error: Exception) -> NoReturn:
             # For any other error, a task group of Python 3.13 would cancel the job's cleanup, too.
             if task.cancelling() and task is not main_task.get() and type(error) is TimeLimitExceeded:
                 raise asyncio.CancelledError
-    if not state.strict and state.skipped_calls <= CAUGHT_MAX:
+    if has_run and not state.strict:
         raise error
     raise as_stopped(error) from None
 

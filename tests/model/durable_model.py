@@ -18,7 +18,6 @@ from durable_programs import FOLLOWER, JOB_ATTEMPTS, OPERATOR, ROUNDS, STOPPED, 
 OPERATIONS = ("cancel", "cancel main", "purge", "prune", "retry", "reuse id")
 RUNNING = ("crash", "timeout", *OPERATIONS)
 RESTARTS = ("fork", "rerun")
-CAUGHT_STOPS_MAX = 10
 
 
 class Cue(NamedTuple):
@@ -68,7 +67,6 @@ class Run:
     has_returned: bool = False
     emitted: int = 0
     cleanups: int = 0
-    skipped: int = 0
     stop: str = ""
     refused: bool = False
     unawaited: bool = False
@@ -475,14 +473,13 @@ class Model:
         job.warnings.add(code)
 
     def stop(self, job):  # S1
-        return Stop(is_exception=not job.code.strict and job.run.skipped <= CAUGHT_STOPS_MAX)
+        return Stop(is_exception=not job.code.strict)
 
     def begin_call(self, job, name):
         run = job.run
         run.is_durable = True
         if run.stop and not run.cleanups and not run.refused:  # S2
-            run.skipped += 1
-            raise self.stop(job)
+            raise Stop
         if run.refused or job.undone or (run.unawaited and not run.stop) or name in run.names:
             self.refuse(job)
         run.names.add(name)

@@ -88,7 +88,34 @@ def test_stop_leaves_a_retry_loop_that_catches_everything(lab):
                 current_job().step("read", time_out)
             lab.do("again")
 
-    assert (lab.start(load, max_attempts=1), len(lab.did)) == (["failed"], stops.CAUGHT_MAX + 1)
+    assert (lab.start(load, max_attempts=1), len(lab.did)) == (["failed"], 1)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_step_that_never_ran_raises_nothing_into_except_exception(lab, is_async):
+    pauses = [Snooze(9)]
+
+    def send(address):
+        if address == 1 and pauses:
+            raise pauses.pop()
+        lab.do(f"sent {address}")
+
+    def newsletter():
+        for address in range(4):
+            try:
+                current_job().step(f"send {address}", send, address)
+            except Exception:  # noqa: BLE001 - the handler under test
+                lab.do(f"bad {address}")
+
+    async def anewsletter():
+        for address in range(4):
+            try:
+                await current_job().astep(f"send {address}", send, address)
+            except Exception:  # noqa: BLE001 - the handler under test
+                lab.do(f"bad {address}")
+
+    assert (lab.start(anewsletter if is_async else newsletter), lab.did) == (["snoozed"], ["sent 0", "bad 1"])
+    assert (lab.work(9), lab.did[2:]) == (["completed"], ["sent 1", "sent 2", "sent 3"])
 
 
 @pytest.mark.parametrize("strict", [False, True])
