@@ -74,7 +74,6 @@ class Parts:
         adjusted: Pool settings changed at runtime by the node's owner, which a restarted Worker uses.
         metered: Metrics are collected.
         meters: Each Worker's metrics; they survive its restarts.
-        ahead_ms: A one-item list with the store clock's lead over CLOCK_BOOTTIME, for metrics.
         scraped_s: A one-item list with the time of the last metrics scrape, by CLOCK_BOOTTIME.
         registered_s: A one-item list with the start of the last successful registration, by CLOCK_BOOTTIME.
         serving: A one-item list, true while the node has a session and the store is available.
@@ -109,7 +108,6 @@ class Parts:
     adjusted: dict[str, PoolConfig] = field(default_factory=dict[str, "PoolConfig"])
     meters: dict[str, Meter] = field(default_factory=dict[str, "Meter"])
     metered: bool = False
-    ahead_ms: list[float] = field(default_factory=lambda: [0.0])
     scraped_s: list[float] = field(default_factory=lambda: [-math.inf])
     registered_s: list[float] = field(default_factory=lambda: [-math.inf])
     serving: list[bool] = field(default_factory=lambda: [False])

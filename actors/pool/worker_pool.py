@@ -10,6 +10,7 @@ from callboard.actors.pool.completions import PoolState
 from callboard.actors.pool.outbox import Outbox
 from callboard.actors.pool.start_permits import StartPermits
 from callboard.core.execution.held_jobs import HeldJobs
+from callboard.core.execution.meter import Meter
 from callboard.core.execution.outcome import QueueDefaults
 from callboard.core.execution.prefetch import SUPPLY_MAX_S, Supply
 from callboard.core.execution.runs import SLOTS_MAX
@@ -39,7 +40,8 @@ class WorkerPool:
         self.report_io: IoThread | None = None  # for start marks and progress, which must delay no fetch or outcome
         self.starts = StartPermits(parts.store, self.executor, actor.tell_self, actor.callback_for(name, StartsDue()))
         self.outbox = Outbox(parts.store, actor.tell_self, parts.draw, self.starts.store_handovers, self.held.get)
-        self.minutes = PoolMinutes(parts, name, pool.name, self.held)
+        self.meter = parts.meters.setdefault(name, Meter()) if parts.metered else None
+        self.minutes = PoolMinutes(parts, name, pool.name, self.held, self.meter)
         self.take_error = ""
         self.stopping = False
 
@@ -109,6 +111,7 @@ class PoolCapacity(Component):
         """Store the statistics of the past minute."""
         self.later(to_next_minute_s(self.parts.clock), MinuteDue())
         self._pool.minutes.end(self.slots, self._pool.report_io)
+        self._pool.minutes.read_clock(self._pool.report_io)
 
     @handles(DesiredChanged)
     def desired_changed(self, message: DesiredChanged) -> None:

@@ -39,7 +39,6 @@ class Monitor(Listener):
         self._specs = specs
         self._begun_s = parts.clock.boot_s()
         self._stored = StoreReading(self._read_store)
-        self._compare_clocks()
         self._stopping = False
         super().__init__(address)
 
@@ -94,7 +93,6 @@ class Monitor(Listener):
         """Read the cluster's metrics on the leader only, so that sums over nodes count them once."""
         from callboard.runtime.metrics import of_cluster  # noqa: PLC0415 - an extra
 
-        self._compare_clocks()
         return list(of_cluster(self._parts.store)) if self._parts.epoch[0] else []
 
     def has_leader(self) -> bool:
@@ -104,7 +102,3 @@ class Monitor(Listener):
     def store(self) -> JobStore:
         """Return the node's store."""
         return self._parts.store
-
-    def _compare_clocks(self) -> None:
-        parts = self._parts
-        parts.ahead_ms[0] = parts.store.store_now_ms() - parts.clock.boot_s() * 1000

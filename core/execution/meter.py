@@ -58,8 +58,8 @@ class Histogram:
 
 Span = tuple[float, float]
 """The start and end of an execution, in seconds of CLOCK_BOOTTIME."""
-_Row = tuple[tuple[str, str, str], Histogram, Histogram]
-"""A (queue, job, outcome) key, with the histograms of run times and wait times."""
+_Row = tuple[tuple[str, str, str], Histogram]
+"""A (queue, job, outcome) key, with the histogram of run times."""
 
 
 class Meter:
@@ -71,9 +71,8 @@ class Meter:
         waited: Seconds from an attempt's due time to its start, by queue.
     """
 
-    def __init__(self, ahead_ms: Sequence[float]) -> None:
-        """Start at zero. `ahead_ms[0]` is the store clock's current lead over CLOCK_BOOTTIME."""
-        self._ahead_ms = ahead_ms
+    def __init__(self) -> None:
+        """Start at zero."""
         self._rows: dict[tuple[str, str, str], _Row] = {}
         self.ended: dict[tuple[str, str, str], int] = {}
         self.took: dict[tuple[str, str], Histogram] = {}
@@ -84,6 +83,13 @@ class Meter:
         outcome = OUTCOMES.get(kind)
         if outcome is not None:
             self._add([(job, ran)], outcome)
+
+    def add_waits(self, queue: str, wait_s: float, jobs: int) -> None:
+        """Record executions that started `wait_s` after they were due."""
+        waited = self.waited.get(queue)
+        if waited is None:
+            waited = self.waited[queue] = Histogram()
+        waited.add_times(wait_s, jobs)
 
     def add_completed(self, runs: Iterable[tuple[TakenJob, Span]]) -> None:
         """Record many completions, with one lookup for consecutive jobs of the same name and queue."""
@@ -103,7 +109,7 @@ class Meter:
 
     def _add(self, runs: Sequence[tuple[TakenJob, Span]], outcome: str = OUTCOMES[OutcomeKind.COMPLETED],
              unseen: int = 0) -> None:
-        """Record jobs of one name and queue. `unseen` more are like the first, and started when it ended."""
+        """Record jobs of one name and queue. `unseen` more are like the first, and took no time."""
         if not runs:
             return
         job = runs[0][0]
@@ -113,20 +119,17 @@ class Meter:
             row = self._row(*key)
             if len(self._rows) < SERIES_MAX:
                 self._rows[key] = row
-        series, took, waited = row
+        series, took = row
         self.ended[series] = self.ended.get(series, 0) + len(runs) + unseen
-        ahead_ms = self._ahead_ms[0]
         took.add_all([ended_s - began_s for _, (began_s, ended_s) in runs])
-        waited.add_all([began_s + (ahead_ms - job.due_ms) / 1000 for job, (began_s, _) in runs])
         if unseen:
             took.add_times(0.0, unseen)
-            waited.add_times(runs[0][1][1] + (ahead_ms - job.due_ms) / 1000, unseen)
 
     def _row(self, queue: str, name: str, outcome: str) -> _Row:
-        """Return the series and histograms in which to count such an execution."""
+        """Return the series and histogram in which to count such an execution."""
         took = self.took.get((queue, name))
         if took is None:
             if len(self.took) >= SERIES_MAX:
                 name = OTHERS
             took = self.took.setdefault((queue, name), Histogram())
-        return (queue, name, outcome), took, self.waited.setdefault(queue, Histogram())
+        return (queue, name, outcome), took

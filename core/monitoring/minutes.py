@@ -1,7 +1,7 @@
 """A day's history by minute: each pool's finished jobs, and the backlog that the leader sampled.
 
-Nothing is counted at page load. A pool writes one report for each minute in which it was active, and the leader one for
-every minute. Readers aggregate them.
+Nothing is counted at page load. A pool writes one report for each minute in which it was active, and replaces it every
+few seconds during that minute. The leader writes one after every minute. Readers aggregate them.
 """
 
 from __future__ import annotations

@@ -32,6 +32,8 @@ NAMES_MAX: Final = 100
 _LOOSE_BYTES: Final = 1 << 30
 _POOLS_JOBS: Final = 5
 """The index of the job types in a pool's report, after all fields that older versions read."""
+_JOBS_WAITS: Final = 6
+"""The index of the waits in a job type's row. Versions up to 1.2 neither write nor read them."""
 KEYS_PART: Final = "keys"
 """The reporter name for key usage. Older versions take it for a pool with an unreadable report, and skip it."""
 
@@ -143,6 +145,18 @@ def _add_pools(minute: Rollup, data: bytes) -> None:
                                           sum(runs.raised for runs in jobs.values())))
 
 
+def node_without_waits(data: bytes) -> str | None:
+    """Return the node of a pool's report if its version measures no waits. Raises CodecError."""
+    node = pool_minute(data).node
+    match decode(data, max_bytes=REPORT_MAX_BYTES)[_POOLS_JOBS:]:
+        case [[], *_]:
+            return None
+        case [[[*row], *_], *_] if len(row) > _JOBS_WAITS:
+            return None
+        case _:
+            return node
+
+
 def keys_in(data: bytes) -> dict[str, KeyUse]:
     """Decode what `keys_report` encoded. Raises CodecError."""
     match decode(data, max_bytes=REPORT_MAX_BYTES):
@@ -218,10 +232,15 @@ def _bounded(number: float) -> int:
 
 def _job_rows(jobs: Mapping[JobKey, Runs], most: int) -> list[list[object]]:
     return [[queue, name, [*map(_bounded, (one.completed, one.failed, one.retried, one.lost, one.took_s * 1000))],
-             [_bounded(number) for pair in sorted(one.buckets.items()) for number in pair],
+             _pairs(one.buckets),
              *({kind: _bounded(runs) for kind, runs in commonest(kinds).items()}
-               for kinds in (one.errors, one.failures))]
+               for kinds in (one.errors, one.failures)),
+             _pairs(one.waits), _bounded(one.longest_wait_s * 1000)]
             for (queue, name), one in weightiest(jobs, most).items()]
+
+
+def _pairs(buckets: Mapping[int, int]) -> list[int]:
+    return [_bounded(number) for pair in sorted(buckets.items()) for number in pair]
 
 
 def _jobs_in(rows: Any) -> dict[JobKey, Runs]:
@@ -232,15 +251,24 @@ def _jobs_in(rows: Any) -> dict[JobKey, Runs]:
 
 def _job_in(row: Any) -> tuple[JobKey, Runs]:
     match row:
-        case [str(queue), str(name), [completed, failed, retried, lost, took_ms, *_], [*pairs], errors, failures,
-              *_] if _are_counts([completed, failed, retried, lost, took_ms, *pairs]) and not len(pairs) % 2:
-            buckets = dict(zip(pairs[::2], pairs[1::2], strict=True))
-            if max(buckets, default=0) <= BUCKET_MAX:
-                return (queue, name), Runs(completed, failed, retried, lost, took_ms / 1000, buckets,
-                                           _kinds_in(errors), _kinds_in(failures))
+        case [str(queue), str(name), [completed, failed, retried, lost, took_ms, *_], durations, errors, failures,
+              *more]:
+            waits, longest_ms, *_ = (*more, 0) if more else ((), 0)
+            if _are_counts([completed, failed, retried, lost, took_ms, longest_ms]):
+                return (queue, name), Runs(completed, failed, retried, lost, took_ms / 1000, _buckets_in(durations),
+                                           _kinds_in(errors), _kinds_in(failures), _buckets_in(waits),
+                                           longest_ms / 1000)
         case _:
             pass
     raise CodecError("not the numbers of a job type")
+
+
+def _buckets_in(found: Any) -> dict[int, int]:
+    match found:
+        case [*pairs] if _are_counts(pairs) and not len(pairs) % 2 and max(pairs[::2], default=0) <= BUCKET_MAX:
+            return dict(zip(pairs[::2], pairs[1::2], strict=True))
+        case _:
+            raise CodecError("not a histogram of a job type's times")
 
 
 def _kinds_in(found: Any) -> dict[str, int]:

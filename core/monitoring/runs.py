@@ -1,4 +1,4 @@
-"""Additive statistics of job executions ("runs"): outcomes, error types and durations."""
+"""Additive statistics of job executions ("runs"): outcomes, error types, durations and waits."""
 
 from __future__ import annotations
 
@@ -32,6 +32,16 @@ def bucket_of(took_s: float) -> int:
     return min(BUCKET_MAX, math.ceil(_PER_DOUBLING * math.log2(took_s / SHORTEST_S)))
 
 
+def percentile_s(buckets: Mapping[int, int], percent: int) -> float | None:
+    """Return a percentile of a histogram by `bucket_of`, or None if it is empty."""
+    left = (percent * sum(buckets.values()) + 99) // 100
+    for bucket in sorted(buckets):
+        left -= buckets[bucket]
+        if left <= 0:
+            return SHORTEST_S * math.pow(2, max(0.0, bucket - 0.5) / _PER_DOUBLING)
+    return None
+
+
 @dataclass(slots=True)
 class Runs:
     """Statistics of a set of executions.
@@ -43,6 +53,8 @@ class Runs:
         buckets: A histogram by `bucket_of` their whole duration. Nodes of older versions report no durations.
         errors: Failed and retried executions by error type. With a payload key, all count as OTHERS.
         failures: The same for permanent failures only.
+        waits: A histogram by `bucket_of` the time from due to start. An execution counts in the minute of its start.
+        longest_wait_s: The longest of those times.
     """
 
     completed: int = 0
@@ -53,6 +65,8 @@ class Runs:
     buckets: dict[int, int] = field(default_factory=dict[int, int])
     errors: dict[str, int] = field(default_factory=dict[str, int])
     failures: dict[str, int] = field(default_factory=dict[str, int])
+    waits: dict[int, int] = field(default_factory=dict[int, int])
+    longest_wait_s: float = 0.0
 
     @property
     def ended(self) -> int:
@@ -77,12 +91,7 @@ class Runs:
     @property
     def p95_s(self) -> float | None:
         """The 95th percentile of the durations, or None if none is known."""
-        left = (95 * self.timed + 99) // 100
-        for bucket in sorted(self.buckets):
-            left -= self.buckets[bucket]
-            if left <= 0:
-                return SHORTEST_S * math.pow(2, max(0.0, bucket - 0.5) / _PER_DOUBLING)
-        return None
+        return percentile_s(self.buckets, 95)
 
     @property
     def chief_error(self) -> str:
@@ -99,6 +108,8 @@ class Runs:
         add_up(self.buckets, other.buckets)
         add_up(self.errors, other.errors)
         add_up(self.failures, other.failures)
+        add_up(self.waits, other.waits)
+        self.longest_wait_s = max(self.longest_wait_s, other.longest_wait_s)
 
 
 def add_up(counts: dict[K, int], more: Mapping[K, int]) -> None:
@@ -126,7 +137,7 @@ def grouped(rows: Iterable[tuple[K, Runs]]) -> dict[K, Runs]:
 
 
 def weightiest(jobs: Mapping[JobKey, Runs], most: int) -> dict[JobKey, Runs]:
-    """Keep the `most` job types with the greatest share of time, executions or failures.
+    """Keep the `most` job types with the greatest share of time, executions or failures, or the longest waits.
 
     The rest are merged into OTHERS of their queue, for up to `most` queues, and beyond that into (OTHERS, OTHERS).
     """
@@ -141,8 +152,12 @@ def _by_weight(jobs: Mapping[JobKey, Runs]) -> list[JobKey]:
     took_s = sum(runs.took_s for runs in jobs.values()) or 1.0
     ended = sum(runs.ended for runs in jobs.values()) or 1
     raised = sum(runs.raised for runs in jobs.values()) or 1
-    return sorted(jobs, key=lambda key: (
-        -max(jobs[key].took_s / took_s, jobs[key].ended / ended, jobs[key].raised / raised), key))
+    waited_s = sum(runs.longest_wait_s for runs in jobs.values()) or 1.0
+
+    def weight(runs: Runs) -> float:
+        return max(runs.took_s / took_s, runs.ended / ended, runs.raised / raised, runs.longest_wait_s / waited_s)
+
+    return sorted(jobs, key=lambda key: (-weight(jobs[key]), key))
 
 
 def commonest(kinds: Mapping[str, int]) -> dict[str, int]:

@@ -25,7 +25,11 @@ _KIND_MAX: Final = 100
 
 # Timing of a pool's executions. A job without a result reports no duration, so running jobs are sampled.
 class Stopwatch:
-    """A timer that feeds a WorkTally. Its cost grows with samples and slots; an unsampled batch costs as one job."""
+    """A timer that feeds a WorkTally. Its cost grows with samples and slots; an unsampled batch costs as one job.
+
+    Attributes:
+        ahead_ms: The lead of the store's clock, which gives due times, over the clock of the samples.
+    """
 
     def __init__(self, tally: WorkTally, held: Mapping[Token, TakenJob]) -> None:
         """Time the jobs in `held`, a live view of the pool's jobs."""
@@ -35,6 +39,17 @@ class Stopwatch:
         self._began_s: dict[Token, float] = {}
         self._gone_s: dict[Token, float] = {}  # a job may vanish from a sample before its outcome arrives
         self._counted_s: dict[Token, float] = {}
+        self._waited: set[Token] = set()  # running jobs whose waits are counted
+        self.ahead_ms = 0.0
+
+    @property
+    def started_s(self) -> Mapping[Token, float]:
+        """The start times of the sampled jobs whose ends are not recorded yet."""
+        return self._began_s
+
+    def compare_clocks(self, store_ms: int, before_s: float, after_s: float) -> None:
+        """Correct `ahead_ms` only as far as a reading of the store's clock requires, so a slow reply adds no error."""
+        self.ahead_ms = min(max(self.ahead_ms, store_ms - after_s * 1000), store_ms + 1 - before_s * 1000)
 
     def sample(self, started_s: Mapping[Token, float], now_s: float) -> None:
         """Record a sample of running jobs and their start times. The same mapping object again is not a new sample."""
@@ -43,6 +58,10 @@ class Stopwatch:
             for token in self._began_s.keys() - started_s.keys():
                 self._gone_s.setdefault(token, now_s)
             self._began_s.update(started_s)
+            for token in started_s.keys() - self._waited:
+                if (job := self._held.get(token)) is not None:
+                    self._waited.add(token)
+                    self._count_wait(job, started_s[token])
 
     def ended(self, completed: Iterable[Outcome | Completed], others: Iterable[RunEnd], now_s: float) -> None:
         """Record executions that have ended. They must still be in `held`."""
@@ -60,12 +79,24 @@ class Stopwatch:
                 self._count_run(job, one, 0.0, now_s)
             if jobs > len(seen) and job.step is Step.HANDLE:
                 self._tally.unseen(job.queue, job.name, jobs - len(seen))
+                self._count_wait(job, now_s, jobs - len(seen))
         for other in others:
             if other.kind not in _NO_RUNS and (job := held.get(other.token)) is not None:
-                self._count_run(job, other.token, other.duration_s, now_s)
+                never_started = other.kind is EndKind.CANCELLED and not other.duration_s and other.token not in began_s
+                if not never_started:
+                    self._count_run(job, other.token, other.duration_s, now_s)
+
+    def _count_wait(self, job: TakenJob, started_s: float, jobs: int = 1) -> None:
+        if job.step is Step.HANDLE:
+            wait_s = started_s + (self.ahead_ms - (job.due_ms or job.pushed_ms)) / 1000
+            self._tally.waited(job.queue, job.name, max(0.0, wait_s), jobs)
 
     def _count_run(self, job: TakenJob, token: Token, measured_s: float, now_s: float) -> None:
         """Count one execution's duration. `measured_s` is the reported duration, or 0 if there is none."""
+        if token in self._waited:
+            self._waited.remove(token)
+        else:
+            self._count_wait(job, self._began_s.get(token, now_s - measured_s))
         counted_s = 0.0
         if token in self._began_s:
             seen_s = self._gone_s.pop(token, now_s) - self._began_s.pop(token)
@@ -76,9 +107,10 @@ class Stopwatch:
             self._tally.goes_on(job.queue, job.name, measured_s - counted_s)
 
     def lap(self, now_s: float) -> None:
-        """End a minute: count the time of running jobs so far, and forget jobs that are no longer held."""
+        """Before a report, count the time of running jobs so far, and forget jobs that are no longer held."""
         self._began_s = {token: at_s for token, at_s in self._began_s.items() if token in self._held}
         self._gone_s = {token: at_s for token, at_s in self._gone_s.items() if token in self._began_s}
+        self._waited &= self._began_s.keys()
         before_s = self._counted_s
         self._counted_s = {token: self._gone_s.get(token, now_s) - at_s for token, at_s in self._began_s.items()}
         for token, so_far_s in self._counted_s.items():
@@ -87,7 +119,11 @@ class Stopwatch:
 
 
 class WorkTally(Tally):
-    """A Tally that also counts by job type."""
+    """A Tally that also counts by job type.
+
+    Attributes:
+        is_reported: No execution has started or ended since the last report.
+    """
 
     def __init__(self, *, names_errors: bool = True) -> None:
         """Start with zero counts. Without `names_errors`, all error types count as OTHERS."""
@@ -95,6 +131,7 @@ class WorkTally(Tally):
         self._names_errors = names_errors
         self._jobs: dict[JobKey, Runs] = {}
         self._unseen: dict[JobKey, int] = {}
+        self.is_reported = True
 
     def begin(self, now_s: float) -> None:
         """Start a new minute."""
@@ -104,6 +141,7 @@ class WorkTally(Tally):
     def count(self, queue: str, name: str, kind: OutcomeKind, jobs: int = 1, error: str = "") -> None:
         """Count executions with this outcome. `error` is the type of their exception."""
         self.add(queue, kind, jobs)
+        self.is_reported = False
         runs, error = self._jobs[self._key(queue, name)], error if self._names_errors else OTHERS
         if kind is OutcomeKind.COMPLETED:
             runs.completed += jobs
@@ -123,6 +161,13 @@ class WorkTally(Tally):
         runs.took_s += max(0.0, took_s - counted_s) * jobs
         runs.buckets[bucket] = runs.buckets.get(bucket, 0) + jobs
 
+    def waited(self, queue: str, name: str, wait_s: float, jobs: int = 1) -> None:
+        """Record executions that started `wait_s` after they were due."""
+        runs, bucket = self._jobs[self._key(queue, name)], bucket_of(wait_s)
+        runs.waits[bucket] = runs.waits.get(bucket, 0) + jobs
+        runs.longest_wait_s = max(runs.longest_wait_s, wait_s)
+        self.is_reported = False
+
     def goes_on(self, queue: str, name: str, took_s: float) -> None:
         """Add the slot time that an unfinished execution used in this minute."""
         self._jobs[self._key(queue, name)].took_s += max(0.0, took_s)
@@ -135,7 +180,7 @@ class WorkTally(Tally):
     def report(self, node: str, pool: str, slots: int, now_s: float) -> bytes:
         """Encode the report of the minute so far. Unsampled executions share the remaining busy time."""
         report = super().report(node, pool, slots, now_s)
-        unseen, self._unseen = self._unseen, {}
+        unseen, self._unseen, self.is_reported = self._unseen, {}, True
         left_s = max(0.0, self._busy_s - sum(runs.took_s for runs in self._jobs.values()))
         each_s = min(SHORTEST_S, left_s / max(1, sum(unseen.values())))
         for (queue, name), jobs in unseen.items():

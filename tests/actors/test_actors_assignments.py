@@ -143,7 +143,7 @@ def test_only_what_frees_nothing_may_wait():
 
 def settle(*, detail, stale=()):
     """A run of five has ended at 100 s, of which the third was seen running; the store answers."""
-    events, minutes, meter, held = [], [], Meter([0.0]), HeldJobs()
+    events, minutes, meter, held = [], [], Meter(), HeldJobs()
     reported = CompletionLog(lambda event, **fields: events.append((event, fields)), lambda: detail,
                      SimpleNamespace(count=lambda _queue, _name, _kind, jobs, _error="": minutes.append(jobs)), meter)
     held.add(ASSIGNMENT)
@@ -153,7 +153,6 @@ def settle(*, detail, stale=()):
     assert not reported._ran_s
     assert sum(minutes) == reported.tally.take()["completed"] == meter.ended["q", "work", "completed"] == 5 - len(stale)
     assert (sum(meter.took["q", "work"].counts), meter.took["q", "work"].total_s) == (5 - len(stale), 0.5)
-    assert (sum(meter.waited["q"].counts), meter.waited["q"].total_s) == (5 - len(stale), 4.5 - len(stale))
     return events
 
 

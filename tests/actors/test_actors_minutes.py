@@ -9,10 +9,11 @@ import pasts
 import pytest
 from kit import eventually
 
-from callboard.actors.admin.minute_stats import PoolMinutes, to_next_minute_s
+from callboard.actors.admin.minute_stats import REPORT_EVERY_S, PoolMinutes, to_next_minute_s
 from callboard.backends.store.encrypted import sealed
 from callboard.backends.store.memory import MemoryStore
 from callboard.core.errors import StoreUnavailable
+from callboard.core.execution.meter import Meter
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.kv.values import Change, Sweep
 from callboard.core.messages import MinuteDue
@@ -102,6 +103,37 @@ def test_pool_started_within_a_minute_reports_that_minute(early_s):
         pool.end(1, None)
     assert History(store.minutes(MINUTE, MINUTE + 3), MINUTE, MINUTE + 3).queue("q").completed == [1, 2, 3, 0]
     store.close()
+
+
+def test_pool_reports_the_current_minute_when_it_changes_but_not_for_each_job(monkeypatch):
+    clock = Clock(60.0 * MINUTE)
+    store, meter, writes = MemoryStore(clock=clock), Meter(), []
+    parts = SimpleNamespace(clock=clock, store=store, info=SimpleNamespace(boot_id="b", node="n1"))
+    pool, record = PoolMinutes(parts, "worker:p", "p", {}, meter), store.record_minute
+    monkeypatch.setattr(store, "record_minute", lambda *about: writes.append(record(*about)))
+    for second in range(50):
+        clock.wall += 1
+        if second < 3 * REPORT_EVERY_S:
+            pool.waited("q", "work", 2.0)
+        pool.poll(1, None)
+    (entry,) = store.minutes(MINUTE - 1, MINUTE + 1)
+    runs = by_minute([entry])[0][MINUTE].jobs["q", "work"]
+    assert (len(writes), sum(runs.waits.values()), meter.waited["q"].total_s) == (4, 15, 30.0)
+    store.close()
+
+
+def test_running_job_shows_its_wait_in_the_current_minute(bench):
+    go = threading.Event()
+    bench.handler = lambda _job: go.wait(10)
+    bench.push(1)
+    bench.node()
+
+    def waits():
+        return joined(by_minute(bench.store.minutes(0, 1 << 40))[0].values()).by_name().get("work")
+
+    runs = eventually(waits, 10.0, "the pool's entry")
+    go.set()
+    assert (sum(runs.waits.values()), runs.completed) == (1, 0)
 
 
 def test_pool_records_times_and_error_kinds_by_job_type(bench):

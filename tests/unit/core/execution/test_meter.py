@@ -17,18 +17,17 @@ def test_a_value_falls_into_the_first_bucket_that_holds_it():
     assert (seen.counts[0], seen.counts[1], seen.counts[-2], seen.counts[-1]) == (2, 1, 1, 1)
 
 
-def test_a_run_counts_by_how_it_ended_how_long_it_took_and_how_long_it_waited():
-    meter = Meter([9_000.0])  # the store's clock is 9 s ahead
+def test_a_run_counts_by_how_it_ended_and_how_long_it_took():
+    meter = Meter()
     meter.add(job(), OutcomeKind.COMPLETED, (3.0, 5.0))
     meter.add(job(), OutcomeKind.HANDED_BACK, (3.0, 5.0))
-    meter.add(job(due_ms=99_000), OutcomeKind.RETRY, (3.0, 5.0))
+    meter.add(job(), OutcomeKind.RETRY, (3.0, 5.0))
     assert meter.ended == {("emails", "send", "completed"): 1, ("emails", "send", "retried"): 1}
     assert meter.took["emails", "send"].total_s == 4.0
-    assert meter.waited["emails"].total_s == 2.0  # clocks that disagree make no wait below 0
 
 
 def test_jobs_of_too_many_names_count_together():
-    meter = Meter([0.0])
+    meter = Meter()
     for number in range(SERIES_MAX + 5):
         meter.add(job(f"job{number}"), OutcomeKind.COMPLETED, (0.0, 0.0))
     assert len(meter.took) == SERIES_MAX + 1
@@ -36,7 +35,7 @@ def test_jobs_of_too_many_names_count_together():
 
 
 def test_many_that_completed_count_as_each_by_itself():
-    one, together = Meter([9_000.0]), Meter([9_000.0])
+    one, together = Meter(), Meter()
     jobs = [job("a", "q", 100), job("a", "q", 90_000), job("b", "q", 7_000), job("a", "q", 0), job("a", "r", 9)]
     runs = [(taken, (3.0, 3.0 + taken.due_ms / 10_000)) for taken in jobs]
     together.add_completed(runs)
@@ -48,5 +47,4 @@ def test_many_that_completed_count_as_each_by_itself():
 
 def seen_by(meter: Meter) -> list[dict[object, object]]:
     """Its numbers."""
-    return [meter.ended, *({key: (seen.counts, round(seen.total_s, 6)) for key, seen in each.items()}
-                           for each in (meter.took, meter.waited))]
+    return [meter.ended, {key: (seen.counts, round(seen.total_s, 6)) for key, seen in meter.took.items()}]

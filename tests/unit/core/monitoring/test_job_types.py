@@ -66,6 +66,7 @@ def test_names_are_bounded_and_sums_stay(width: int):
     tally = WorkTally()
     tally.count("q", "slow", OutcomeKind.COMPLETED)
     tally.took("q", "slow", 50.0)
+    tally.waited("q", "late", 70.0)
     for number in range(KINDS_MAX + 60):
         tally.count("q", "broken", OutcomeKind.FAILED, 1, f"{number}".ljust(width * 9, "E"))
     for number in range(COUNTED_MAX + 50):
@@ -77,7 +78,7 @@ def test_names_are_bounded_and_sums_stay(width: int):
     data = pack(one)
     again = unpack(data)
     assert len(data) <= REPORT_MAX_BYTES
-    assert {"slow", "broken"} < again.by_name().keys()
+    assert {"slow", "broken", "late"} < again.by_name().keys()
     assert max(map(len, (again.by_name(), again.keys, again.waiting))) <= NAMES_MAX + 1
     total = all_runs(again.jobs.values())
     assert (total.completed, total.took_s) == (100 * (COUNTED_MAX + 50) + 1, 50.0)
@@ -86,14 +87,15 @@ def test_names_are_bounded_and_sums_stay(width: int):
     assert (sum(use.began for use in again.keys.values()), again.waiting[OTHERS].wait_s) == (500, 7)
 
 
-GOOD = ["q", "a", [1, 0, 0, 0, 5], [3, 1], {}, {}]
+GOOD = ["q", "a", [1, 0, 0, 0, 5], [3, 1], {}, {}, [4, 1], 10]
 
 
 @pytest.mark.parametrize(("at", "value"), [
     (0, 1), (2, [1, 0]), (2, [1, 0, 0, 0, -5]), (2, [1, 0, 0, 0, 1.5]), (3, [3]), (3, [10**9, 1]), (3, [[], 1]),
-    (4, []), (4, {b"E": 1}), (5, {"E": "1"})])
+    (4, []), (4, {b"E": 1}), (5, {"E": "1"}), (6, "x"), (6, [10**9, 1]), (7, -1), (7, 0.5)])
 def test_invalid_job_type_row_is_refused(at: int, value: object):
-    assert all_runs(unpack(encode([1, 0, [[*GOOD, "newer"]], {}, {}, {}, "newer"])).jobs.values()).completed == 1
+    for row in ([*GOOD, "newer"], GOOD[:6]):
+        assert all_runs(unpack(encode([1, 0, [row], {}, {}, {}, "newer"])).jobs.values()).completed == 1
     with pytest.raises(CodecError):
         unpack(encode([1, 0, [[*GOOD[:at], value, *GOOD[at + 1:]]], {}, {}, {}]))
 
@@ -162,6 +164,49 @@ def test_only_a_run_of_the_job_itself_counts_for_its_percentile(step: Step, kind
     stopwatch.ended([], [RunEnd(JOB.token, kind, duration_s=3.0)], 5.0)
     runs = all_runs(recorded(tally).jobs.values())
     assert (runs.took_s, runs.timed) == (took_s, timed)
+
+
+def waits_in(tally: WorkTally) -> tuple[dict[int, int], float]:
+    runs = all_runs(recorded(tally).jobs.values())
+    return runs.waits, runs.longest_wait_s
+
+
+def test_wait_counts_once_in_the_minute_of_the_start():
+    tally, stopwatch = watch(AssignedRange.of(JOB._replace(due_ms=1_030_000)))
+    stopwatch.ahead_ms = 1_000_000
+    for now_s in (40.1, 41.0):
+        stopwatch.sample({JOB.token: 40.0}, now_s)
+    stopwatch.lap(60.0)
+    assert waits_in(tally) == ({bucket_of(10): 1}, 10.0)
+    stopwatch.sample({}, 70.0)
+    stopwatch.ended([DONE], [], 71.0)
+    assert waits_in(tally) == ({}, 0.0)
+
+
+def test_runs_too_short_to_be_seen_waited_until_their_end():
+    assignment = AssignedRange(JOB._replace(due_ms=1_000), (b"",) * 101)
+    tally, stopwatch = watch(assignment)
+    stopwatch.sample({assignment.at(2).token: 2.0}, 2.1)
+    stopwatch.ended([Completed(JOB.held, 101)], [], 8.0)
+    assert waits_in(tally) == ({bucket_of(1): 1, bucket_of(7): 100}, 7.0)
+
+
+@pytest.mark.parametrize(("kind", "took_s", "due_ms", "waits"), [
+    (EndKind.RAISED, 3.0, 1_000, {bucket_of(1): 1}), (EndKind.RAISED, 3.0, 9_000, {0: 1}),
+    (EndKind.NOT_STARTED, 0.0, 1_000, {}), (EndKind.CANCELLED, 0.0, 1_000, {})])
+def test_wait_excludes_the_run_and_needs_a_start(kind: EndKind, took_s: float, due_ms: int, waits: dict[int, int]):
+    tally, stopwatch = watch(AssignedRange.of(JOB._replace(due_ms=due_ms)))
+    stopwatch.ended([], [RunEnd(JOB.token, kind, duration_s=took_s)], 5.0)
+    assert waits_in(tally)[0] == waits
+
+
+def test_slow_reading_of_the_stores_clock_spoils_no_good_estimate():
+    _, stopwatch = watch(AssignedRange.of(JOB))
+    stopwatch.compare_clocks(51_000, 1.0, 1.0)
+    stopwatch.compare_clocks(53_000, 2.0, 9.0)
+    assert stopwatch.ahead_ms == 50_000
+    stopwatch.compare_clocks(40_000, 10.0, 10.0)
+    assert stopwatch.ahead_ms == 30_001
 
 
 # Words ----------------------------------------------------------------------------------------------------------------
