@@ -12,6 +12,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit, urlunsplit
 
+from kit import eventually
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -81,6 +83,14 @@ class Proxy:
         self.delay_s = self.jitter_s = 0.0
         self.reset_every = 0
         self._do(lambda: self._open(late=late))
+
+    def lose_reply(self) -> None:
+        """Wait until a cut of BACK holds a reply, then reset its connection and end the cut.
+
+        Others can see a commit before its reply gets here, and `heal` would let that reply through.
+        """
+        eventually(lambda: any(BACK in one.held for one in self.connections.copy()), _ANSWER_S, "a reply is held")
+        self.heal(late=False)
 
     def close(self) -> None:
         """Cut every connection and listen no more."""

@@ -312,7 +312,7 @@ def test_a_lost_reply_names_each_callers_own_job(rig, program, exact):
         futures = program.start(*(partial(push_one, rig.store, far.prepare(note.bind(), {"id": one}), exact=exact)
                                   for one in "ab"))
         eventually(lambda: rig.store.job("b"), WAIT_S, "the commit")
-        proxy.heal(late=False)
+        proxy.lose_reply()
         errors = [future.exception(WAIT_S) for future in futures]
     assert [(type(one), one.job_ids) for one in errors] == [(PushOutcomeUnknown, (one,)) for one in "ab"]
 

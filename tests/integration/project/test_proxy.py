@@ -145,6 +145,16 @@ def test_data_held_by_a_cut_can_be_dropped_with_its_connection(echo, proxy, clie
         assert exchange(quiet, b"on") == b"on"
 
 
+def test_a_reply_that_is_still_on_its_way_is_lost_too(proxy, client):
+    assert exchange(client, b"before") == b"before"
+    proxy.cut(BACK)
+    proxy.delay_s = 0.05
+    client.sendall(b"lost")
+    proxy.lose_reply()
+    with pytest.raises(ConnectionResetError):
+        client.recv(100)
+
+
 def test_an_end_does_not_pass_a_cut_either(echo, proxy, client):
     proxy.cut()
     client.shutdown(socket.SHUT_WR)

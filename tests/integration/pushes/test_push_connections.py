@@ -136,7 +136,7 @@ def test_commit_behind_a_pooler_that_loses_its_server_is_unknown():
             queue.store._notify_before_commit = lambda *_: proxy.cut(BACK)  # the last call before the commit
             pushed = other.submit(queue.push_many, [index_document.bind()] * 2, ids=["a", "b"])
             eventually(lambda: direct.store.job("a"), WAIT_S, "the commit")
-            proxy.heal(late=False)
+            proxy.lose_reply()
             with pytest.raises(PushOutcomeUnknown, match="same ids") as caught:
                 pushed.result(WAIT_S)
     assert caught.value.job_ids == ("a", "b")
