@@ -1,7 +1,10 @@
 """Server programs come from this machine, or Debian's packages unpacked into a cache folder.
 
 Nothing is installed and no service starts: apt works in a state of its own, with this machine's sources for its
-release, its proxies and its keys, and `dpkg -x` unpacks what this machine lacks. Needs no root.
+release, its proxies and its keys, and `dpkg -x` unpacks the packages. Needs no root.
+
+For this machine's release, apt is told that only the base system is installed. Otherwise it would leave out what the
+machine happens to have, such as redis-tools, and the unpacked server would lack files that it looks for beside itself.
 """
 
 from __future__ import annotations
@@ -26,7 +29,9 @@ if TYPE_CHECKING:
 
 FORCE = "CALLBOARD_TEST_SERVERS"
 """`fetch`: pass over the programs of this machine. `local`: never fetch."""
-_RECIPE_VERSION = 1
+_RECIPE_VERSION = 2
+"""Part of the cached folders' names: raise it when those of earlier runs must not be used."""
+_DPKG_STATUS = Path("/var/lib/dpkg/status")
 _APT_S = 300.0
 _ELF = b"\x7fELF"
 _LISTS_FRESH_S = 3_600.0
@@ -150,7 +155,8 @@ def _find(recipe: Recipe) -> Programs:
     home.mkdir(parents=True, exist_ok=True)
     root = home / f"{recipe.name}-{_key(recipe)}"
     with locked(home / "lock"):
-        if not root.exists():
+        if _unpacked(recipe, root) is None:
+            shutil.rmtree(root, ignore_errors=True)  # it may be there, but damaged
             _fetch(recipe, home, root)
     unpacked = _unpacked(recipe, root)
     if unpacked is None:
@@ -305,12 +311,17 @@ class Apt:
         stanzas = _SUITE.format(mirror=mirror(), name=suite) if suite else sources()
         _renew(folder / "sources" / "servers.sources", stanzas)
         _renew(folder / "sources" / "servers.list", "" if suite else lines())
+        status = _DPKG_STATUS.read_text()
+        # Another release's server brings its own versions of its parts, and may conflict with a bare base system.
+        is_own_release = suite in {"", _release().get("VERSION_CODENAME")}
+        _renew(folder / "status", base_system(status) if is_own_release else status)
         settings = {
             "Dir::Etc::parts": folder / "conf",  # no hooks of this machine's
             "Dir::Etc::main": "/dev/null",
             "Dir::Etc::sourcelist": "/dev/null",
             "Dir::Etc::sourceparts": folder / "sources",
             "Dir::State::lists": folder / "lists",
+            "Dir::State::status": folder / "status",
             "Dir::Cache": folder / "cache",
             "Debug::NoLocking": 1,  # this machine's dpkg is only read; ours is locked by `locked`
             "APT::Sandbox::User": "" if os.getuid() else "root",
@@ -328,7 +339,7 @@ class Apt:
         self._fresh.touch()
 
     def download(self, recipe: Recipe, folder: Path) -> None:
-        """Download the packages, and what they need that this machine lacks."""
+        """Download the packages, and what they need that apt takes to be missing."""
         plan = self._apt("install", "--print-uris", "--reinstall", "--no-install-recommends", *recipe.packages)
         names = re.findall(r"^'[^']+' ([^_ ]+)_\S+\.deb ", plan, re.MULTILINE)
         skip = re.compile(f"{_NEVER}|{recipe.skip}")
@@ -339,6 +350,31 @@ class Apt:
 
     def _apt(self, *arguments: str, folder: Path | None = None) -> str:
         return run(["apt-get", *arguments], folder, {"APT_CONFIG": str(self._config)})
+
+
+def base_system(status: str) -> str:
+    """Return the entries of dpkg's status file for the essential and required packages, and for what those need."""
+    installed: dict[str, dict[str, str]] = {}
+    for entry in status.strip().split("\n\n"):
+        fields = dict(re.findall(r"^([\w-]+): (.*)$", entry, re.MULTILINE))
+        if fields.get("Status", "").endswith(" installed"):
+            installed[entry] = fields
+    providers: dict[str, list[str]] = {}
+    for entry, fields in installed.items():
+        for name in _package_names(f"{fields['Package']}, {fields.get('Provides', '')}"):
+            providers.setdefault(name, []).append(entry)
+    base = [entry for entry, fields in installed.items()
+            if fields.get("Essential") == "yes" or fields.get("Priority") == "required"]
+    for entry in base:  # grows as it goes
+        needs = ", ".join(installed[entry].get(field, "") for field in ("Pre-Depends", "Depends"))
+        for name in _package_names(needs):
+            base += [provider for provider in providers.get(name, ()) if provider not in base]
+    return "".join(f"{entry}\n\n" for entry in base)
+
+
+def _package_names(relations: str) -> list[str]:
+    """Return the names in a list such as `libc6 (>= 2.34), perl:any | awk`."""
+    return re.findall(r"(?:^|[,|])\s*([a-z0-9][a-z0-9+.-]*)", relations)
 
 
 def _renew(file: Path, text: str) -> None:
