@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import subprocess
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 import pytest
 
-from tiers import costs, extra, rules
+from tiers import costs, extra, rules, untested
 from tiers.cases import Case, case_of
 from tiers.features import FEATURES, is_about
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 COLLECTED: pytest.StashKey[list[Case]] = pytest.StashKey()
 """All cases, before any was deselected."""
@@ -26,6 +24,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     add("--slice", type=int, metavar="N", help=f"one of {extra.SLICES} parts, by N modulo {extra.SLICES}")
     add("--changed-since", metavar="COMMIT", help="a bounded choice for what has changed since; adds to --slice")
     add("--record-durations", action="store_true", help=f"write {costs.DURATIONS.name}; for use with --tier rest")
+    add("--untested-to", type=Path, metavar="FILE", help="write a line there on the servers that went untested")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -88,6 +87,10 @@ def pytest_testnodedown(node: Any) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    option = terminalreporter.config.option
+    if option.untested_to and not hasattr(terminalreporter.config, "workerinput"):
+        reasons = [str(report.longrepr) for report in terminalreporter.stats.get("skipped", ())]
+        option.untested_to.write_text(untested.summary(reasons, quick=option.tier == "quick"))
     if summary := terminalreporter.config.stash[_SUMMARY]:
         terminalreporter.section("chosen")
         terminalreporter.write_line("\n".join(summary))

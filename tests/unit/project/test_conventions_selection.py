@@ -121,6 +121,23 @@ def test_markers_choose_by_what_a_case_runs_on_and_the_run_says_its_choice(tmp_p
     assert "--tier quick: 5 of 10 cases" in output
 
 
+WITHOUT_SERVERS = """
+import pytest
+from tiers.untested import skip_reason
+
+@pytest.mark.parametrize("server", ["redis", "etcd"])
+def test_on(server): pytest.skip(skip_reason(server, "apt's lists are\\nmissing"))
+
+def test_other(): pytest.skip("no browser")
+"""
+
+
+def test_a_run_names_the_servers_that_it_lacked(tmp_path):
+    run_pytest(tmp_path, WITHOUT_SERVERS, "--tier", "quick", "--untested-to=line")
+    assert (tmp_path / "line").read_text() == (
+        "NOT TESTED, for lack of a server: etcd (1 skipped), redis (1 skipped). MySQL is left to make test-all.")
+
+
 def test_a_marker_that_names_no_store_is_refused(tmp_path):
     done = run_pytest(tmp_path, MARKED.replace('smoke("redis")', 'smoke("reddis")'), "--tier", "quick")
     assert (done.returncode, "reddis" in done.stderr) == (pytest.ExitCode.USAGE_ERROR, True)
