@@ -114,7 +114,10 @@ class Conflict(QueueError):
 
 
 class QueueFull(QueueError):
-    """Raised when a queue, the memory store or a mailbox is at its maximum size. Nothing was written."""
+    """Raised when a queue, the memory store or a mailbox is at its maximum size.
+
+    Nothing was written, except for the earlier batches of a `push_many`. A note on the error counts those.
+    """
 
 
 class Unavailable(QueueError):
@@ -136,12 +139,12 @@ class WriteOutcomeUnknown(StoreUnavailable):
 
 
 class PushOutcomeUnknown(StoreUnavailable):
-    """Raised when a push got no reply, so it may have been written. Push again with `id=error.job_id`.
+    """Raised when the store failed during a push that may have been written. Push again with `id=error.job_id`.
 
     Pushing a known id creates no duplicate. Push a debounced job again without an id.
 
     Attributes:
-        job_ids: The ids of all jobs whose outcome is unknown.
+        job_ids: The ids of all jobs that may have been written, in the order of the push.
         job_id: The first of those ids.
     """
 

@@ -13,6 +13,7 @@ from callboard.api.scopes import check_id
 from callboard.core.body import read_body
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.scheduling.replace import live_holder
+from callboard.core.storage.push_errors import after_push
 from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import Debounced, push_debounced
 from callboard.pushes.shared_writes import push_one
@@ -84,7 +85,8 @@ def _write(store: JobStore, token: ApiToken, new: NewJob, request_id: str | None
     receipt = push_one(store, new, exact=has_id)
     created = bool(receipt.new) if has_id else receipt.ids[0] == new.id
     if not created:
-        check_holder(receipt.ids[0])
+        with after_push((new.id,)):  # a store that repeats an unanswered write counts its job as known
+            check_holder(receipt.ids[0])
     return receipt.ids[0], created
 
 

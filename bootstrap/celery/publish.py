@@ -24,7 +24,8 @@ from callboard.celery.settings import HIGHER_FIRST
 from callboard.connections import default_queue
 from callboard.core.checks import DELAY_MAX_S, seconds
 from callboard.core.definitions.options import PRIORITY_MAX
-from callboard.core.errors import StoreUnavailable
+from callboard.core.errors import PushOutcomeUnknown, StoreUnavailable
+from callboard.core.storage.push_errors import after_push
 from callboard.core.storage.retention import as_default_ttl
 
 if TYPE_CHECKING:
@@ -193,10 +194,14 @@ def push_with_retries(job: BoundJob | Workflow, given: dict[str, Any], conf: Any
     policy = {**conf.task_publish_retry_policy, **(options.get("retry_policy") or {})}
     retries = policy.get("max_retries") if options.get("retry", conf.task_publish_retry) else 0
     wait_s, tried = float(policy.get("interval_start") or 0), 0
+    unanswered: tuple[str, ...] = ()
     while True:
         try:
-            default_queue().push(job, **given)
+            with after_push(unanswered):  # an earlier try may have written the job
+                default_queue().push(job, **given)
         except StoreUnavailable as error:
+            if isinstance(error, PushOutcomeUnknown):
+                unanswered = error.job_ids
             if retries is not None and tried >= retries:
                 if kombu := sys.modules.get("kombu.exceptions"):  # Celery's manual has projects catch kombu's class
                     ours: Any = type(error)

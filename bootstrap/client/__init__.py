@@ -29,6 +29,7 @@ from callboard.core.messages import (
 )
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.payload_keys import sealing_of
+from callboard.core.storage.push_errors import may_be_pushed
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -156,6 +157,7 @@ class DispatcherHandle:
         Raises:
             InvalidArgument: A dispatcher does not accept this message, or a value is out of range.
             Unavailable: No node can be reached, or none replied in time.
+            PushOutcomeUnknown: The jobs of a `PushJobs` may have been written. It is safe to send it again.
             QueueError: The message was refused. The subclass gives the reason.
         """
         self._check(message)
@@ -167,6 +169,8 @@ class DispatcherHandle:
                 return self._client.ask_node(view, message, timeout * share)
             except Unavailable as error:
                 last = error
+        if isinstance(message, PushJobs) and message.jobs and last is not None:
+            raise may_be_pushed(last, tuple(job.id for job in message.jobs)) from last
         raise Unavailable(f"no node of {mask_url(self._client.url)} can be asked"
                           f"{'' if last is None else f': {last.message}'}", cause=last)
 

@@ -18,6 +18,7 @@ from callboard.core.messages import (
     PushJobs,
 )
 from callboard.core.registry import registry
+from callboard.core.storage.push_errors import after_push, before_push
 from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import Debounced, job_of_spec, push_debounced
 from callboard.pushes.shared_writes import push_one
@@ -78,7 +79,8 @@ class ClientPushes(ClientNodes):
         spec = self.job_spec(name) if definition is None else definition.spec()
 
         def write(options: Mapping[str, Any]) -> list[str]:
-            given = due_in(options, self.store.store_now_ms)
+            with before_push():
+                given = due_in(options, self.store.store_now_ms)
             return [self._push(job_of_spec(spec, arguments, given, texts, definition, original=original))]
 
         return within_hooks(lambda: [spec], DEFAULT_QUEUE, options, write)[0]
@@ -110,5 +112,6 @@ class ClientPushes(ClientNodes):
             return push_debounced(self.store, job)
         check_command(PushJobs((job,)))
         ids = push_one(self.store, job).ids
-        report_duplicates(self.store, (job,), ids)
+        with after_push((job.id,)):
+            report_duplicates(self.store, (job,), ids)
         return ids[0]

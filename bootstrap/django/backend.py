@@ -14,6 +14,7 @@ import callboard
 from callboard.core.definitions.options import PUSH_OPTIONS, parse_options
 from callboard.core.errors import UsageError
 from callboard.core.scheduling.debounce import find_job
+from callboard.core.storage.push_errors import after_push
 from callboard.django.task_api import BaseTaskBackend, TaskResultDoesNotExist, base, signals
 from callboard.django.task_jobs import OPTIONS, Task, as_json, job_of, known_job
 from callboard.django.task_results import BACKEND, ENQUEUED_AT, PRIORITY, RUN_AFTER, TaskResult, changed, result_from
@@ -94,7 +95,8 @@ class TaskBackend(BaseTaskBackend):
                if not keyed or found == result.id}
         for result in new.values():
             signals.task_enqueued.send(type(self), task_result=result)
-        known = new | {found: self.get_result(found) for found in set(ids) - new.keys()}
+        with after_push(ids):
+            known = new | {found: self.get_result(found) for found in set(ids) - new.keys()}
         return [known[found] for found in ids]
 
     def push_options(self, task: Any, enqueued_at: datetime | None) -> dict[str, Any]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sized
+from contextlib import contextmanager
 from dataclasses import replace
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -14,13 +15,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.body import body_packer
 from callboard.core.definitions.definition import BoundJob
 from callboard.core.definitions.snapshots import as_yielded
-from callboard.core.errors import InvalidArgument, QueueFull
+from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, StoreUnavailable
 from callboard.core.records import NewBatch, NewJobs
 from callboard.core.storage.batches import cut_into_batches
 from callboard.pushes.job_template import id_of, new_batch_ids, new_job_ids, refuse_debounced
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 
     from callboard.core.definitions.definition import JobDefinition
     from callboard.core.records import NewJob
@@ -83,6 +84,28 @@ def as_pushes(jobs: Iterable[object], ids: Iterable[str] | None) -> Iterator[tup
             yield some, numbers
 
 
+@contextmanager
+def reporting_written(written: Sequence[str]) -> Generator[None]:
+    """Enclose a push_many, so that its error accounts for the jobs that it has written by then."""
+    try:
+        yield
+    except BaseException as error:
+        if not written:
+            raise
+        note = (f"push_many had written at least its first {len(written):,} jobs, which stay; with ids=[...] it is "
+                "safe to repeat")
+        if not isinstance(error, StoreUnavailable):
+            error.add_note(note)
+            raise
+        ids = tuple(written)
+        if isinstance(error, PushOutcomeUnknown) and error.job_ids != ids[-len(error.job_ids):]:  # else from a hook
+            ids += error.job_ids
+        unknown = PushOutcomeUnknown(f"{error.message}; the first {len(ids):,} jobs may have been pushed, with the ids "
+                                     "in this error's job_ids", ids, error)
+        unknown.add_note(note)
+        raise unknown from error
+
+
 class _Checked(NamedTuple):
     """A validated batch without job objects: half a million pending ones would slow the garbage collector."""
 
@@ -141,26 +164,21 @@ class Batches:
         """True if one of the jobs read so far has a unique key."""
         return any(template.is_unique for template, _ in self._templates.values())
 
-    def write(self, push: Push, *, joined: bool) -> list[str]:
+    def write(self, push: Push, written: list[str], *, joined: bool) -> list[str]:
         """Write all jobs and return their ids. Raises as Queue.push, and whatever the generator raises.
 
         Args:
             push: The function that writes to the store.
+            written: A list to which the ids of each write are added, so that the caller has them after an error.
             joined: Let batches share a write. Not for a caller's transaction, which a refused write may abort.
         """
         self._joined_max = JOINED_MAX if joined else 1
-        written: list[str] = []
-        try:
-            for ids in self._pushed(push):
-                written += ids
-                self._unwritten.popleft()
-                self._read_ahead()
-        except BaseException as error:
-            if written and joined:
-                error.add_note(f"push_many had written at least its first {len(written):,} jobs, which stay; with "
-                               "ids=[...] it is safe to repeat")
-            raise
-        return written
+        start = len(written)
+        for ids in self._pushed(push):
+            written += ids
+            self._unwritten.popleft()
+            self._read_ahead()
+        return written[start:]
 
     def _pushed(self, push: Push) -> Iterator[Sequence[str]]:
         """Yield each write's ids. If joined batches overflow the queue, go on with single batches, which may fit."""

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from callboard.core.definitions.hooks import Push, hooks
 from callboard.core.definitions.options import headers_of
+from callboard.core.storage.push_errors import after_push
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -32,8 +33,10 @@ def within_hooks(definitions: Callable[[], Sequence[JobDefinition | JobSpec]], q
     given = options.get("headers")
     push = Push(tuple(dict.fromkeys(job.name for job in jobs)), str(named), len(jobs),
                 {} if given is None else dict(headers_of(given) or {}))
-    with ExitStack() as stack:
+    written: list[str] = []
+    with after_push(written), ExitStack() as stack:  # a hook may use the store as it exits
         for hook in hooks.around_push:
             stack.enter_context(hook(push))
         push.ids = tuple(write({**options, "headers": push.headers} if push.headers else options))
+        written += push.ids
     return push.ids

@@ -22,6 +22,7 @@ from callboard.core.body import may_have_tags
 from callboard.core.errors import PushOutcomeUnknown, StoreUnavailable, WriteOutcomeUnknown
 from callboard.core.leader.due import DUE_TOPIC, due_soon
 from callboard.core.records import PushReceipt
+from callboard.core.storage.push_errors import may_be_pushed
 from callboard.core.storage.shared_calls import BUSY_S, GROUP_MAX, direct_max, may_share, next_write_s, split_receipt
 
 if TYPE_CHECKING:
@@ -251,8 +252,7 @@ def _own_error(error: Exception, job: NewJob) -> Exception | None:
     if isinstance(error, PushOutcomeUnknown):
         return PushOutcomeUnknown(error.message, (job.id,), error.cause)
     if isinstance(error, WriteOutcomeUnknown):
-        return PushOutcomeUnknown(f"{error.message}; the job may have been pushed: push again with id={job.id!r}",
-                                  (job.id,), error)
+        return may_be_pushed(error, (job.id,))
     if type(error) is StoreUnavailable:  # a second try would double the caller's wait
         return StoreUnavailable(error.message, cause=error.cause)
     return None

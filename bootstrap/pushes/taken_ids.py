@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -9,7 +10,7 @@ from callboard.core.body import read_body
 from callboard.core.errors import CodecError, Conflict, NotFound
 from callboard.core.job import job_here
 from callboard.core.storage.batches import ids_in
-from callboard.core.storage.ids import MEMBER, flow_of
+from callboard.core.storage.ids import MEMBER, flow_of, is_fresh
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -25,7 +26,10 @@ def possible_repeats(jobs: Sequence[NewJob], receipt: PushReceipt) -> dict[str, 
     if receipt.new == len(receipt.ids):
         return {}
     own = [job for job, stored_id in zip(jobs, receipt.ids, strict=False) if job.id == stored_id]
-    return {job.id: job.name for job in own if MEMBER not in job.id} if len(own) > receipt.new else {}
+    if len(own) <= receipt.new:
+        return {}
+    now_ms = time.time_ns() // 1_000_000  # no token can have taken an id that was generated for this push
+    return {job.id: job.name for job in own if MEMBER not in job.id and not is_fresh(job.id, now_ms)}
 
 
 def check_id_holders(store: JobStore, names: Mapping[str, str]) -> None:

@@ -6,6 +6,8 @@ from contextlib import nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, cast, runtime_checkable
 
+from callboard.core.storage.push_errors import before_push
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from contextlib import AbstractContextManager
@@ -53,10 +55,10 @@ class QueueBase:
 
     def _clock(self, connection: object) -> Callable[[], int]:
         """Return the function that reads the store's time for a push."""
-        return self.store.store_now_ms if connection is None else partial(self._now_ms_within, connection)
+        return partial(self._now_ms_within, connection)
 
     def _now_ms_within(self, connection: object) -> int:
-        with self._reading_within(connection):
+        with before_push(), self._reading_within(connection):
             return self.store.store_now_ms()
 
     def _threads(self) -> StoreThreads:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from contextlib import nullcontext
 from datetime import datetime
 from functools import partial
 from itertools import chain
@@ -18,8 +19,9 @@ from callboard.core.errors import Conflict, InvalidArgument, InvalidJob
 from callboard.core.job import Job, job_here
 from callboard.core.leader.due import DUE_TOPIC, due_soon
 from callboard.core.registry import registry
-from callboard.core.storage.batches import firsts_in
-from callboard.pushes.batches import Batches, as_pushes
+from callboard.core.storage.batches import firsts_in, ids_in
+from callboard.core.storage.push_errors import after_push, before_push
+from callboard.pushes.batches import Batches, as_pushes, reporting_written
 from callboard.pushes.hooks import within_hooks
 from callboard.pushes.job_template import (
     SCOPE_HEADER,
@@ -93,7 +95,7 @@ class QueuePushes(QueueBase):
             InvalidArgument: A value is out of range, or an argument can't be serialised or is too large.
             Conflict: A token of the HTTP API has given this id to a job of another name.
             QueueFull: The queue is at its maximum depth, or the store is full.
-            StoreUnavailable: The store can't be reached.
+            StoreUnavailable: The store can't be reached. Nothing was written, unless it is the subclass below.
             PushOutcomeUnknown: The job may have been written. Push again with `id=error.job_id`.
 
         Example:
@@ -129,7 +131,8 @@ class QueuePushes(QueueBase):
                 raise
         from callboard.core.workflows.reused_ids import remove_earlier_jobs  # noqa: PLC0415 - few ids are reused
 
-        remove_earlier_jobs(self.store, members)
+        with before_push():
+            remove_earlier_jobs(self.store, members)
         return self._write(jobs)
 
     def later(self, delay: float | timedelta | datetime, job: Job | BoundJob | JobsTogether, **options: Any) -> str:
@@ -149,7 +152,7 @@ class QueuePushes(QueueBase):
 
     def push_many(self, jobs: Iterable[Job | BoundJob], *, ids: Iterable[str] | None = None, connection: object = None,
                   **options: Any) -> list[str]:
-        """Enqueue many jobs, in atomic batches of 500. Raises as `push`.
+        """Enqueue many jobs, in atomic batches of 500. Also raises as `push`.
 
         Args:
             jobs: `Job` instances or `function.bind(...)` calls. A collection is validated before anything is written. A
@@ -162,22 +165,30 @@ class QueuePushes(QueueBase):
         Returns:
             The jobs' ids, in order.
 
+        Raises:
+            PushOutcomeUnknown: The first jobs may have been written, and `error.job_ids` has their ids. The others were
+                not. After any other error, a note says how many were written, if any.
+
         Example:
             >>> queue.push_many([send_receipt.bind(17), send_receipt.bind(18)], ids=["receipt:17", "receipt:18"])
             ['receipt:17', 'receipt:18']
         """
         if options.get("id") is not None:
             raise InvalidArgument("push_many can't give one id to several jobs: give it ids=[...], one for each")
-        if not hooks.around_push:
-            return self._write_many(jobs, ids, options, connection)
         written: list[str] = []
-        for some, each in as_pushes(jobs, ids):
-            written += within_hooks(partial(_definitions, some), self.name, options,
-                                    partial(self._write_many, some, each, connection=connection))
+        # In the caller's transaction, its commit or rollback decides about the earlier batches.
+        with reporting_written(written) if connection is None else nullcontext():
+            if not hooks.around_push:
+                self._write_many(jobs, ids, options, connection, written)
+                return written
+            for some, each in as_pushes(jobs, ids):
+                within_hooks(partial(_definitions, some), self.name, options,
+                             partial(self._write_many, some, each, connection=connection, written=written))
         return written
 
     def _write_many(self, jobs: Iterable[object], ids: Iterable[str] | None, options: Mapping[str, Any],
-                    connection: object) -> list[str]:
+                    connection: object, written: list[str]) -> list[str]:
+        """Write the jobs and return their ids. Each batch's ids are added to `written` once it is stored."""
         given = due_in(options, self._clock(connection))
         batches = Batches(jobs, ids, bound_job, lambda definition: template_of(definition, given, self.name),
                           None if given is options else self._clock(connection))
@@ -185,7 +196,8 @@ class QueuePushes(QueueBase):
         # A job's duplicates are checked on an idle store.
         checked = job_here() is not None and (ids is not None or batches.has_unique)
         if connection is not None or checked or not isinstance(store, _PipeliningStore):
-            return batches.write(partial(map, partial(self._write, connection=connection)), joined=connection is None)
+            each_alone = partial(map, partial(self._write, connection=connection))
+            return batches.write(each_alone, written, joined=connection is None)
 
         def in_turn(writes: Iterable[Sequence[NewJob]]) -> Iterator[tuple[str, ...]]:
             remaining, tagged = iter(writes), list["Sequence[NewJob]"]()
@@ -198,7 +210,7 @@ class QueuePushes(QueueBase):
             check_id_holders(self.store, repeats)
             yield from map(self._write, chain(tagged, remaining))  # the tag index is written first, on an idle store
 
-        return batches.write(in_turn, joined=True)
+        return batches.write(in_turn, written, joined=True)
 
     def _write(self, jobs: Sequence[NewJob], connection: object = None) -> tuple[str, ...]:
         firsts = jobs if type(jobs) is tuple else firsts_in(jobs)  # a single push has no batches
@@ -225,7 +237,7 @@ class QueuePushes(QueueBase):
 
     def _checked_ids(self, jobs: Sequence[NewJob], receipt: PushReceipt, connection: object) -> tuple[str, ...]:
         if receipt.new < len(receipt.ids):
-            with self._reading_within(connection):
+            with after_push(ids_in(jobs)), self._reading_within(connection):
                 check_id_holders(self.store, possible_repeats(jobs, receipt))
                 report_duplicates(self.store, jobs, receipt.ids)
         return receipt.ids

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.body import may_have_tags
 from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import FRAME_MAX_BYTES, decode, decode_or_none, encode
-from callboard.core.errors import CodecError, PushOutcomeUnknown, QueueFull, WriteOutcomeUnknown
+from callboard.core.errors import CodecError, PushOutcomeUnknown, QueueFull, StoreUnavailable, WriteOutcomeUnknown
 from callboard.core.kv.compare_and_set import decide_and_write, move_guard
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
@@ -143,7 +143,7 @@ def _write_push(store: KvStore, key: str, asks: Sequence[ByIds | InList],
         return decide_and_write(store, asks, recording, f"the debounced job of {key!r}", durable=True)
     except WriteOutcomeUnknown as error:
         if not sent_ids:  # only the read went unanswered
-            raise
+            raise StoreUnavailable(error.message, cause=error) from error
         raise PushOutcomeUnknown(f"{error.message}; whether the push was carried out is unknown: push again, without "
                                  "an id, which replaces the job while it is debounced", (sent_ids[-1],),
                                  cause=error) from error

@@ -6,12 +6,12 @@ transaction cancels all but the job that the store has numbered last. The leader
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from itertools import groupby
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.durable.children import ancestors_of
-from callboard.core.errors import Conflict, PushOutcomeUnknown, StoreUnavailable, WriteOutcomeUnknown
+from callboard.core.errors import Conflict, WriteOutcomeUnknown
 from callboard.core.execution.run_entries import TOPIC, put_saga
 from callboard.core.job import job_here
 from callboard.core.kv.compare_and_set import TRIES_MAX, ask_guard, move_guard
@@ -26,6 +26,7 @@ from callboard.core.scheduling.stored_cron import WRITTEN
 from callboard.core.storage import tags
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.job_states import in_parts, states_of
+from callboard.core.storage.push_errors import after_push, may_be_pushed
 from callboard.core.workflows.reused_ids import remove_earlier_jobs
 
 if TYPE_CHECKING:
@@ -45,23 +46,24 @@ def push(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
     """Push jobs and workflows as `tags.push` does. If any of them replaces, they are written one by one."""
     if not any(job.replaces for job in jobs):
         return tags.push(store, jobs)
-    each = (list(group) for _, group in groupby(jobs, lambda job: flow_of(job.id)))
-    receipts = [_push_one(store, one) if one[0].replaces else tags.push(store, one) for one in each]
+    receipts: list[PushReceipt] = []
+    for _, group in groupby(jobs, lambda job: flow_of(job.id)):
+        together = list(group)
+        with after_push(job.id for job in jobs) if receipts else nullcontext():
+            receipts.append(_push_one(store, together) if together[0].replaces else tags.push(store, together))
     return PushReceipt(tuple(job_id for one in receipts for job_id in one.ids), sum(one.new for one in receipts),
                        notified=False)
 
 
 def _push_one(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
     tags.index(store, jobs)
-    ids, new = tuple(job.id for job in jobs), None
+    ids = tuple(job.id for job in jobs)
     try:
         new = _write(store, jobs)
+    except WriteOutcomeUnknown as error:
+        raise may_be_pushed(error, ids) from error
+    with after_push(ids):
         _settle(store, replacements.digest_of_key(jobs[0].unique or ""), None, ids[0])
-    except StoreUnavailable as error:
-        if new is None and not isinstance(error, WriteOutcomeUnknown):
-            raise
-        raise PushOutcomeUnknown(f"{error.message}; the job may have been pushed, and then replaces the earlier one: "
-                                 f"push again with id={ids[0]!r}", ids, cause=error) from error
     return PushReceipt(ids, new, notified=False)
 
 

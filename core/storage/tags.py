@@ -13,19 +13,21 @@ with the payload key.
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from hashlib import sha256
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, cast
 
 from callboard.core.body import may_have_tags, read_body
 from callboard.core.codec import decode_or_none, encode
-from callboard.core.errors import CodecError
+from callboard.core.errors import CodecError, StoreUnavailable
 from callboard.core.kv.values import NUMBER_MAX, Change, Drop, Expect, InList, Put
 from callboard.core.records import JobState, NewBatch
 from callboard.core.storage.batches import ids_in, parts_in
 from callboard.core.storage.ids import FLOW_NAME, flow_of, ids_from
 from callboard.core.storage.job_states import states_of
 from callboard.core.storage.payload_keys import sealing_of
+from callboard.core.storage.push_errors import before_push
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -98,15 +100,16 @@ def index(store: JobStore, jobs: Sequence[NewJob], now_us: int | None = None) ->
     """
     if not (batches := _batches(store, jobs)):
         return []
-    now_us = store.store_now_ms() * 1000 if now_us is None else now_us
-    written = [_puts(batch, now_us + number) for number, batch in enumerate(batches)]
-    pending: list[Put] = []
-    for puts in written:
-        if pending and len(pending) + len(puts) > _WRITE_MAX:
-            store.apply_changes([Change(pending)])
-            pending = []
-        pending += puts
-    store.apply_changes([Change(pending)])  # the push makes it durable
+    with before_push():
+        now_us = store.store_now_ms() * 1000 if now_us is None else now_us
+        written = [_puts(batch, now_us + number) for number, batch in enumerate(batches)]
+        pending: list[Put] = []
+        for puts in written:
+            if pending and len(pending) + len(puts) > _WRITE_MAX:
+                store.apply_changes([Change(pending)])
+                pending = []
+            pending += puts
+        store.apply_changes([Change(pending)])  # the push makes it durable
     return written
 
 
@@ -115,7 +118,8 @@ def push(store: JobStore, jobs: Sequence[NewJob], now_us: int | None = None) -> 
     written = index(store, jobs, now_us)
     receipt = store.push(jobs)
     if written and not receipt.new and set(receipt.ids).isdisjoint(ids_in(jobs)):  # others hold their unique keys
-        store.apply_changes([Change([Drop(one.kind, one.id) for puts in written for one in puts])])
+        with suppress(StoreUnavailable):  # the leader also removes entries without a job, as after a failed push
+            store.apply_changes([Change([Drop(one.kind, one.id) for puts in written for one in puts])])
     return receipt
 
 
