@@ -243,9 +243,9 @@ class Intake(Component):
             self.reconcile()
 
     def take(self, *, poll: bool = False) -> None:
-        """Fetch the assigned jobs, if the pool can accept them."""
+        """Fetch the assigned jobs, if the pool can accept them. A stopping pool fetches them to release them."""
         pool = self._pool
-        if pool.session is None or pool.io is None or pool.stopping:
+        if pool.session is None or pool.io is None or pool.stopped:
             return
         if self.heavy:  # with large arguments, leave the next batch in the store until there is capacity
             if len(pool.held) > self._capacity.slots and pool.held.body_bytes() >= TAKE_MAX_BYTES:
@@ -256,7 +256,7 @@ class Intake(Component):
     def reconcile(self) -> None:
         """Fetch the jobs that the store shows for this pool, but that it does not hold."""
         pool = self._pool
-        if pool.session is not None and pool.io is not None and not pool.stopping:
+        if pool.session is not None and pool.io is not None and not pool.stopped:
             holding = [job.held for job in pool.held.values()]
             self.fetcher.heal(pool.session, pool.io, holding)
 
@@ -296,14 +296,14 @@ class Intake(Component):
         if session != pool.session:
             return  # that session has ended, and its jobs were reassigned
         fresh = self._lacking(ranges)
-        if pool.stopping:
-            self._give_up(fresh, OutcomeKind.HANDED_BACK)
-            return
         if not fresh:
             return
         self._capacity.sample_load()
         for assigned in fresh:
             pool.held.add(assigned)
+        if pool.stopping:
+            self._give_up(fresh, OutcomeKind.HANDED_BACK)
+            return
         if any(assigned.job.body.startswith(SEALED) for assigned in fresh):
             fresh = self._without_encrypted(fresh)
         if any(assigned.job.limited for assigned in fresh):

@@ -44,6 +44,7 @@ class WorkerPool:
         self.minutes = PoolMinutes(parts, name, pool.name, self.held, self.meter)
         self.take_error = ""
         self.stopping = False
+        self.stopped = False  # its worker processes have exited
 
     def adopt_dispatched(self) -> bool:
         """Move directly dispatched jobs to `held` before their ends are processed. Return whether there were any."""

@@ -68,7 +68,7 @@ class Executor(Protocol):
         ...
 
     def recall(self) -> None:
-        """Release as NOT_STARTED the jobs that wait for a slot outside the processes, but not those awaiting a key."""
+        """Release as NOT_STARTED the jobs that wait for a slot, also those that are queued in a process."""
         ...
 
     def withdraw(self, tokens: frozenset[Token]) -> None:

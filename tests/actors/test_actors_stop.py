@@ -9,7 +9,7 @@ from kit import eventually
 
 from callboard.actors.cluster_actor import ClusterActor
 from callboard.core.messages import Crash
-from callboard.core.records import JobState
+from callboard.core.records import JobState, TakenJobs
 
 
 class Blocker:
@@ -45,6 +45,25 @@ def test_stop_finishes_running_jobs_and_releases_waiting_ones_uncharged(bench):
     assert sorted(record.state for record in records) == [JobState.READY] * 8 + [JobState.COMPLETED] * 2
     assert all((record.attempts, record.losses) == (0, 0) for record in records if record.state is JobState.READY)
     assert len(bench.runs) == 2
+
+
+def test_job_assigned_as_the_stop_begins_is_released_while_others_still_run(bench, monkeypatch):
+    bench.node("leader", slots=1, queue="other").events.wait("dispatcher.term_begun")
+    node = bench.node("stopping", slots=2)
+    bench.handler = held = Blocker(1)
+    bench.push(1)
+    held.wait_started()
+    take, may_take = bench.store.take, threading.Event()
+    monkeypatch.setattr(bench.store, "take", lambda *arguments: take(*arguments) if may_take.is_set() else TakenJobs())
+    (late,) = bench.push_batch(1)  # a batch is not dispatched directly
+    eventually(lambda: bench.store.job(late).state is JobState.ASSIGNED, 10.0, "the job is assigned")
+    node.stop(grace_s=60.0)
+    eventually(lambda: node.parts.host.executors["default"].held, 10.0, "the pool is stopping")
+    may_take.set()
+    try:
+        eventually(lambda: bench.store.job(late).state is JobState.READY, 10.0, "the job is back in its queue")
+    finally:
+        held.latch.set()
 
 
 def test_jobs_running_at_the_deadline_are_released_uncharged(bench):

@@ -33,6 +33,8 @@ class ProcessPolls:
         poll_soon: A poll of it is scheduled.
         relies: While it has more work, it leaves completions for that poll to find.
         limit: The scheduled check of its time limits.
+        watches_queue: That check comes soon enough for the jobs that are queued in it.
+        last_queued: The index of a queued job, and when that was the last in its queue.
         shortest_s: The shortest time limit among the jobs sent since it was last empty.
     """
 
@@ -43,6 +45,8 @@ class ProcessPolls:
         self.poll_soon = False
         self.relies = False
         self.limit: Timer | None = None
+        self.watches_queue = False
+        self.last_queued: tuple[int, float] | None = None
         self.shortest_s = math.inf
         self._cell_reads = CELL_READS if barrier.cross() else 1  # without a barrier a cell may be read too early
 

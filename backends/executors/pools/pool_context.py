@@ -129,11 +129,13 @@ class PoolContext:
             self.attend(link)
 
     def attend(self, link: ProcessLink) -> None:
-        """Schedule a poll of a busy process, unless it reports every outcome and a time-limit check is scheduled."""
+        """Schedule a poll of a busy process, unless it reports every outcome and a timely check is scheduled."""
         limit = link.polls.limit
         covered = limit is not None and limit.call is not None and (
             limit.due_s <= self.host.clock.boot_s() + link.polls.shortest_s)
-        if not covered or self.prefers_polls(link) or (link.polls.relies and link.work.held > link.work.slots):
+        has_queue = link.work.held > link.work.slots
+        if not covered or self.prefers_polls(link) or (
+                has_queue and (link.polls.relies or not link.polls.watches_queue)):
             self.poll_soon(link)
 
     def prefers_polls(self, link: ProcessLink) -> bool:

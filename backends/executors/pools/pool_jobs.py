@@ -276,11 +276,14 @@ class PoolJobs:
         for link in links:
             self._not_started(link.work.take_back())
 
-    def recall(self, links: Iterable[ProcessLink]) -> None:
-        """Release pending jobs.
+    def recall(self, links: Sequence[ProcessLink]) -> None:
+        """Release the jobs that wait for a slot, whether pending or queued in a worker process.
 
         While a suspect is tried, other suspects stay, as they wait for it and not for a slot.
         """
+        for link in links:
+            if link.work.held > link.work.slots:
+                self.accept_again(link.work.take_back())
         suspect = any(link.work.kept.suspect for link in links)
         self._not_started(self._pending.recall() if suspect else self._pending.clear())
 

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from callboard.core.records import Token
 
 _EXTENDED_POLL_S: Final = 1.0
+_QUEUED_MAX_S: Final = 0.25
+"""The longest that a job stays queued in a worker process, where it was expected to wait for AHEAD_MAX_S."""
 _MARGIN_S: Final = 0.001
 """The margin after a stall threshold at which the poll is scheduled, so that it finds the threshold passed."""
 
@@ -93,11 +95,13 @@ class Watchdog:
         next_s = [] if decision.next_s is None else [decision.next_s]
         if extra_s:  # a step that ends early gives the rest of its time back
             next_s.append(now_s + _EXTENDED_POLL_S)
+        link.polls.watches_queue = False
         if context.prefers_polls(link):
             context.poll_soon(link)
         elif link.work.held > len(runs) and not link.work.stalled:
             # what runs may have stalled long ago: then another job has ended, and its frame is still to be read
             next_s += [max([now_s + AHEAD_MAX_S, *map(_stalled_s, runs)]) + _MARGIN_S]
+            link.polls.watches_queue = True
         if next_s:
             self._poll_at(link, min(next_s))
         self._processes.checked(link)
@@ -115,10 +119,10 @@ class Watchdog:
         self.poll([link])
 
     def _stalled(self, link: ProcessLink, runs: list[tuple[Span, float]], now_s: float) -> None:
-        """Move a worker process's queued jobs elsewhere if all its slots run jobs that take longer than expected."""
+        """Move a worker process's queued jobs elsewhere if the jobs before them take longer than expected."""
         if link.work.stalled or len(runs) < link.work.slots or link.work.held == len(runs):
             return
-        if all(now_s > _stalled_s(run) for run in runs):
+        if all(now_s > _stalled_s(run) for run in runs) or _queued_s(link, runs, now_s) > _QUEUED_MAX_S:
             self._context.jobs.accept_again(link.work.take_back())
             link.work.stalled = True  # after `take_back`, which resets it
 
@@ -180,6 +184,14 @@ class Watchdog:
             now_s = context.host.clock.boot_s()
             self._warn(link, entry.number, now_s)
             context.host.io_loop.call(lambda: self.poll([link]))
+
+
+def _queued_s(link: ProcessLink, runs: list[tuple[Span, float]], now_s: float) -> float:
+    """Return a lower bound of the time that a worker process's first queued job has waited. Jobs start by index."""
+    last = link.polls.last_queued
+    if last is None or last[0] < link.work.revoked or any(entry.number >= last[0] for entry, _ in runs):
+        last = link.polls.last_queued = link.work.jobs.next - 1, now_s
+    return now_s - last[1]
 
 
 def _stalled_s(run: tuple[Span, float]) -> float:
