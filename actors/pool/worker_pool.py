@@ -12,10 +12,18 @@ from callboard.actors.pool.start_permits import StartPermits
 from callboard.core.execution.held_jobs import HeldJobs
 from callboard.core.execution.meter import Meter
 from callboard.core.execution.outcome import QueueDefaults
-from callboard.core.execution.prefetch import SUPPLY_MAX_S, Supply
+from callboard.core.execution.prefetch import CHECK_S, Supply
 from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.execution.slots import order_for
-from callboard.core.messages import Adjust, DesiredChanged, MinuteDue, PoolChanged, ReadinessChanged, StartsDue
+from callboard.core.messages import (
+    Adjust,
+    DesiredChanged,
+    MinuteDue,
+    PoolChanged,
+    PrefetchDue,
+    ReadinessChanged,
+    StartsDue,
+)
 from callboard.core.records import AssignedRange, PoolReport, SessionId, TakenJob, Token
 
 if TYPE_CHECKING:
@@ -74,13 +82,21 @@ class PoolCapacity(Component):
         self.slots = pool.config.slots
         self._reported: PoolReport | None = None
         self.supply = Supply()
-        self.ended = 0
+        self.ended = 0  # runs, so not the jobs that were released
+        self._ready = pool.config.slots
+        self._is_checking = False
 
     def sample_load(self) -> None:
         """Record the number of busy slots, for prefetching and statistics."""
         busy, now_s = self._pool.busy(), self.now()
         self.supply.see(busy, self.slots, now_s)
         self._pool.minutes.see(min(busy, self.slots), now_s)
+        self._check_if_full(busy)
+
+    def _check_if_full(self, busy: int) -> None:
+        if busy and busy >= self._ready and not self._is_checking:
+            self._is_checking = True
+            self.later(CHECK_S, PrefetchDue())
 
     def stocked(self) -> bool:
         """Return whether the prefetch buffer is over half full, so that the leader need not refill after each job."""
@@ -94,13 +110,20 @@ class PoolCapacity(Component):
         self.supply.arrived(full=2 * held >= asked)  # half, as some ended while these were in flight
         self.sample_load()
 
-    def release_stuck(self) -> None:
+    @handles(PrefetchDue)
+    def release_stuck(self, _message: PrefetchDue) -> None:
         """Report the capacity, and release the prefetched jobs if they wait too long."""
-        ready = self._pool.executor.readiness().ready
-        stuck = self.supply.stuck(self.ended, self._pool.busy(), ready, self._pool.executor.capacity(SUPPLY_MAX_S))
+        busy = self._pool.busy()
+        stuck = self.supply.stuck(self.ended, busy, self._ready, self._wanted_s())
         self.report(force=stuck)
         if stuck:  # prefetched jobs wait behind long ones or for a process, and other nodes may have slots
             self._pool.executor.recall()
+        self._is_checking = self.supply.is_checking
+        if self._is_checking:
+            self.later(CHECK_S, PrefetchDue())
+
+    def _wanted_s(self) -> float:
+        return self.supply.wanted_s(shares_commits=self.parts.shares_commits())
 
     @handles(ReadinessChanged)
     def readiness_changed(self, _message: ReadinessChanged) -> None:
@@ -142,13 +165,18 @@ class PoolCapacity(Component):
             self.emit("worker.timeout_set", pool=pool.config.name, timeout_s=message.timeout_s)
 
     def report(self, *, force: bool = False) -> None:
-        """Report to the leader if the slots have changed, or the capacity by more than a quarter."""
-        pool = self._pool
-        ahead_s = self.supply.wanted_s(shares_commits=self.parts.shares_commits())
-        capacity = 0 if pool.stopping else pool.executor.capacity(ahead_s)
+        """Report to the leader if the slots have changed, the capacity by over a quarter, or prefetching stops."""
+        pool, limit = self._pool, self.supply.limit
+        if force:
+            self._ready = pool.executor.readiness().ready
+            self._check_if_full(pool.busy())
+        capacity = 0 if pool.stopping else pool.executor.capacity(self._wanted_s())
+        if limit is not None:
+            capacity = min(capacity, self._ready + limit)
         slots = 0 if pool.stopping else self.slots  # so the store knows, even if the node is killed mid-stop
         last = self._reported
-        if not force and last is not None and last.slots == slots and _near(last.capacity, capacity):
+        if not force and last is not None and last.slots == slots and (
+                last.capacity == capacity if limit == 0 else _near(last.capacity, capacity)):
             return
         report = PoolReport(pool.config.name, pool.config.queues, slots, capacity)
         self._reported = report

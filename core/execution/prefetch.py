@@ -2,12 +2,17 @@
 
 A worker process buffers about 20 ms of work. A pool buffers at least that, and enough to cover the time that the store
 takes to send the next job. Otherwise a slot would idle after each job.
+
+Durations are learned when jobs end, so they miss the running jobs that turn out to be slow. A full pool therefore also
+counts its ends: it prefetches no more than it has just got through, and releases the jobs that wait too long.
 """
 
 from __future__ import annotations
 
+import math
+from collections import deque
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -20,6 +25,8 @@ SHARED_COMMITS_S: Final = 0.25
 """The least work to prefetch while steps queue for their node's commits."""
 SUPPLY_MAX_S: Final = 1.0
 """The most work that a pool prefetches, in seconds. A more urgent job has to wait behind it."""
+CHECK_S: Final = 0.25
+"""The interval at which a full pool checks how long its prefetched jobs have waited."""
 HELD_MAX: Final = 2_000
 """The maximum number of jobs in one worker process, running or waiting."""
 PREFETCH_MAX: Final = 2_000
@@ -34,6 +41,7 @@ NAMES_MAX: Final = 4_000
 _RISE: Final = 0.5  # the average follows a slowdown at once
 _FALL: Final = 0.1  # and a speedup only after tens of executions
 _KEPT: Final = 0.98  # the supply's decay per arrival: it halves within 35
+_CHECKS_KEPT: Final = math.ceil(SUPPLY_MAX_S / CHECK_S) + 2
 
 
 @dataclass(slots=True)
@@ -125,6 +133,14 @@ class Expectations:
         return min(int(ahead_s / self._mix.value * lanes), processes * HELD_MAX, PREFETCH_MAX, fit)
 
 
+class _Check(NamedTuple):
+    """A pool at one check: the runs that had ended, and the jobs that waited for a slot."""
+
+    ended: int
+    waiting: int
+    is_full: bool
+
+
 class Supply:
     """A controller for the work that a pool prefetches, so that its slots need not wait for the store.
 
@@ -133,6 +149,7 @@ class Supply:
 
     Attributes:
         ahead_s: Seconds of work for each slot.
+        limit: The most jobs to prefetch, by the recent ends of a full pool. None while it has free slots.
     """
 
     def __init__(self) -> None:
@@ -142,7 +159,13 @@ class Supply:
         self._free = 0.0
         self._seen_s = 0.0
         self._wanting = False
-        self._ended: int | None = None
+        self.limit: int | None = None
+        self._checks: deque[_Check] = deque(maxlen=_CHECKS_KEPT)
+
+    @property
+    def is_checking(self) -> bool:
+        """True if `stuck` must be called again."""
+        return bool(self._checks)
 
     def see(self, busy: int, slots: int, now_s: float) -> None:
         """Record that the pool now has `busy` jobs, running or waiting."""
@@ -159,23 +182,36 @@ class Supply:
 
     def wanted_s(self, *, shares_commits: bool) -> float:
         """Return the work to request. Slots that wait for a commit are not idle, but each refill delays them too."""
-        return max(self.ahead_s, SHARED_COMMITS_S) if shares_commits and self.ahead_s else self.ahead_s
+        return max(self.ahead_s, SHARED_COMMITS_S) if shares_commits else self.ahead_s
 
-    def stuck(self, ended: int, busy: int, slots: int, most: int) -> bool:
-        """Return True, and stop prefetching, if jobs wait too long in this pool. Other nodes may have free slots.
+    def stuck(self, ended: int, busy: int, slots: int, wanted_s: float) -> bool:
+        """Check a pool, every CHECK_S while it is full or has a `limit`. Return True if its jobs wait too long.
 
-        That is so if no job has ended since the last call, or if the pool holds more than twice what it would now
-        request, because they arrived while its jobs were faster.
+        A job may wait for the work that was prefetched, plus one check. Jobs start in order, so each job that was
+        waiting that long ago has started if as many have ended since. Checks are counted instead of seconds, so a
+        stall of the whole node releases nothing.
 
         Args:
-            ended: The number of jobs that have ended so far.
+            ended: The number of runs that have ended so far.
             busy: The number of jobs in the pool, running or waiting.
             slots: The number of slots.
-            most: The pool's capacity with SUPPLY_MAX_S of prefetched work, by recent durations.
+            wanted_s: The work that the pool requests for each slot.
         """
-        waiting = busy > slots
-        stuck = waiting and (ended == self._ended or busy > 2 * most)
-        self._ended = ended if waiting else None
-        if stuck:
-            self.ahead_s = 0.0
-        return stuck
+        span = math.ceil(max(wanted_s, AHEAD_MAX_S) / CHECK_S) + 1
+        self._checks.append(_Check(ended, max(busy - slots, 0), is_full=busy >= max(slots, 1)))
+        checks = list(self._checks)[-span - 1:]
+        first = checks[0]
+        if not any(check.is_full for check in checks):
+            self.limit = None
+            self._checks.clear()
+            return False
+        if len(checks) <= span:
+            return False
+        had_stopped = self.limit == 0
+        if self.limit is not None or all(check.is_full for check in checks):
+            self.limit = math.ceil((ended - first.ended) * (span - 1) / span)
+        if busy <= slots or (ended - first.ended >= first.waiting and not (had_stopped and self.limit == 0)):
+            return False
+        self.ahead_s = AHEAD_MAX_S
+        self._checks = deque((check._replace(waiting=0) for check in checks), _CHECKS_KEPT)  # they are released
+        return True

@@ -111,6 +111,7 @@ from callboard.core.messages.work import (
     Notified,
     OutliersDue,
     PollDue,
+    PrefetchDue,
     ProgressDue,
     PruneDue,
     ReadinessChanged,

@@ -161,6 +161,11 @@ class StartsDue(Coalesced, frozen=True):
     """Timer or notification to Worker: check on the starts of rate-limited jobs, and on prefetched jobs."""
 
 
+@message(133)
+class PrefetchDue(Coalesced, frozen=True):
+    """Timer to Worker: check how long the jobs of a full pool have waited for a slot."""
+
+
 @message(124)
 class RecallsDue(Coalesced, frozen=True):
     """Notification to Worker: a purge or the stop of a key has recalled prefetched jobs."""

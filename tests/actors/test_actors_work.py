@@ -5,9 +5,11 @@ from __future__ import annotations
 import threading
 from types import SimpleNamespace
 
+import pytest
 from kit import eventually
 
 from callboard.actors.pool.recalls import Recalls
+from callboard.core.execution.prefetch import Supply
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.messages import AskStatus, CancelJobs, Freed, NodeStatus, Refused, Scale
 from callboard.core.records import CancelResult, Desired, JobState, Token
@@ -166,26 +168,46 @@ def test_jobs_behind_a_long_job_move_to_a_node_with_a_free_slot(bench):
     bench.wait_completed(6)
 
 
-def test_jobs_prefetched_while_jobs_were_quick_move_to_a_node_with_a_free_slot(bench):
+def test_jobs_prefetched_while_jobs_were_quick_move_to_a_node_with_a_free_slot(bench, monkeypatch):
     """All end in time, but one by one: the last would wait for as long as all the others take."""
     goes_on = threading.Semaphore(0)
     bench.handler = lambda _job: goes_on.acquire(timeout=20)
-    node = bench.node("n1", slots=1, per_slot=50, poll_s=0.1)
-    bench.push(40)
-    eventually(lambda: bench.store.counts()[0].running == 40, 10.0, "all wait in the node")
-    node.parts.host.per_slot = 2  # what its jobs took now is known
+    stuck = Supply.stuck
 
-    def one_ends():
+    def one_ends_per_check(*arguments):
         goes_on.release()
-        return bench.store.counts()[0].running <= 2
+        return stuck(*arguments)
 
-    eventually(one_ends, 3.0, "the others are back in the store")
-    bench.node("n2", slots=1, poll_s=0.1)
-    eventually(lambda: bench.store.counts()[0].running > 2, 10.0, "the other node has some")
+    monkeypatch.setattr(Supply, "stuck", one_ends_per_check)
+    bench.node("n1", slots=1, per_slot=50)
+    bench.push(40)
+    eventually(lambda: (row := bench.store.counts()[0]).completed and row.ready, 10.0, "most are back in the store")
+    other = bench.node("n2", slots=1)
+    eventually(lambda: (pool := other.parts.host.executors.get("default")) and pool.current, 10.0,
+               "the other node runs one")
     goes_on.release(40)
     bench.wait_completed(40)
     assert {bench.store.job(f"j{n}").node for n in range(40)} == {"n1", "n2"}
     assert {(bench.store.job(f"j{n}").attempts, bench.store.job(f"j{n}").losses) for n in range(40)} == {(1, 0)}
+
+
+@pytest.mark.parametrize("prefetched", [0, 4])
+def test_pool_with_slow_jobs_releases_prefetched_ones_and_asks_for_no_more(bench, prefetched):
+    may_end = threading.Event()
+    bench.handler = lambda job: job.id != "j0" or may_end.wait(20)
+    bench.push(1 + prefetched)
+    bench.node(slots=1, per_slot=5)
+
+    def capacity():
+        return [pool.report.capacity for view in bench.store.sessions() for pool in view.pools]
+
+    try:
+        eventually(lambda: capacity() == [1] and bench.store.counts()[0].ready == prefetched, 10.0, "it holds one")
+        bench.push(1, "urgent", priority=1)
+    finally:
+        may_end.set()
+    bench.wait_completed(2 + prefetched)
+    assert [job.id for job in bench.runs] == ["j0", "urgent0", *["j1", "j2", "j3", "j4"][:prefetched]]
 
 
 def test_pool_with_enough_jobs_does_not_report_each_completion_to_the_leader(bench):

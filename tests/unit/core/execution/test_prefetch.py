@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from callboard.core.execution.prefetch import (
     AHEAD_MAX_S,
+    CHECK_S,
     HELD_MAX,
     OVERHEAD_S,
     PREFETCH_MAX,
@@ -134,15 +135,46 @@ def test_prefetch_request_is_bounded():
     assert supply.ahead_s == SUPPLY_MAX_S
 
 
-def test_jobs_that_wait_where_none_ends_or_that_are_far_too_many_are_stuck():
-    def asked(*states):
-        supply = Supply()
-        return [supply.stuck(*state) for state in states]
+def checked(*states, wanted_s=AHEAD_MAX_S):
+    """Check a pool of two slots in each (ended, busy). Return the checks that release jobs, and the last limit."""
+    supply = Supply()
+    released = [at for at, (ended, busy) in enumerate(states) if supply.stuck(ended, busy, 2, wanted_s)]
+    return released, supply.limit
 
-    assert asked((5, 4, 2, 6), (5, 4, 2, 6)) == [False, True]  # none ended meanwhile
-    assert asked((5, 4, 2, 6), (6, 4, 2, 6)) == [False, False]
-    assert asked((5, 2, 2, 6), (5, 2, 2, 6)) == [False, False]  # none waits
-    assert asked((5, 292, 2, 6), (9, 288, 2, 6)) == [True, True]  # though some end, the last would wait for minutes
+
+def test_jobs_behind_slow_ones_are_released_and_no_more_are_prefetched():
+    assert checked((5, 4), (5, 4), (5, 4), (5, 2)) == ([2], 0)
+
+
+def test_jobs_are_released_although_some_end_and_only_that_many_are_prefetched():
+    assert checked((0, 292), (4, 288), (8, 284), (12, 6), (16, 6)) == ([2], 4)
+
+
+def test_backlog_that_keeps_its_pace_is_neither_released_nor_limited():
+    released, limit = checked(*((250 * check, 22) for check in range(10)))  # 20 ms of work at 1,000 jobs a second
+    assert released == []
+    assert limit >= 20
+
+
+def test_pool_whose_slots_all_run_long_stops_prefetching_until_a_job_ends():
+    assert checked((5, 2), (5, 2), (5, 2)) == ([], 0)
+    assert checked((5, 2), (5, 2), (5, 2), (6, 2)) == ([], 1)
+
+
+def test_jobs_that_reach_such_a_pool_are_released_at_the_next_check():
+    assert checked((5, 2), (5, 2), (5, 2), (5, 9)) == ([3], 0)
+
+
+def test_pool_with_free_slots_has_no_limit_and_needs_no_checks():
+    supply = Supply()
+    for busy in (2, 2, 2, 1, 1, 1):
+        supply.stuck(5, busy, 2, AHEAD_MAX_S)
+    assert (supply.limit, supply.is_checking) == (None, False)
+
+
+def test_jobs_wait_longer_where_more_is_prefetched_but_within_two_seconds():
+    (released,), _ = checked(*[(5, 4)] * 6, wanted_s=SUPPLY_MAX_S)
+    assert SUPPLY_MAX_S < released * CHECK_S <= 1.5 - CHECK_S  # the first check is CHECK_S after their arrival
 
 
 def test_large_arguments_leave_room_for_one_byte_budget():
@@ -154,8 +186,8 @@ def test_large_arguments_leave_room_for_one_byte_budget():
     assert 8 <= learned.room(processes=1, slots=10) <= 9
 
 
-@pytest.mark.parametrize(("ahead_s", "shared_s"), [(0.02, 0.25), (0.5, 0.5), (0.0, 0.0)])
-def test_shared_commits_raise_the_prefetch_unless_the_pool_is_stuck(ahead_s, shared_s):
+@pytest.mark.parametrize(("ahead_s", "shared_s"), [(0.02, 0.25), (0.5, 0.5)])
+def test_shared_commits_raise_the_prefetch(ahead_s, shared_s):
     supply = Supply()
     supply.ahead_s = ahead_s
     assert (supply.wanted_s(shares_commits=False), supply.wanted_s(shares_commits=True)) == (ahead_s, shared_s)
