@@ -122,7 +122,8 @@ def _alerts(queue: Queue, thresholds: Thresholds) -> tuple[Alert, ...]:
     """
     store = queue.store
     excused = excused_of(openings(store, queue.only))
-    counts = [one._replace(ready=0, delayed=0) if one.queue in excused else one for one in store.counts(queue.only)]
+    counts = [one._replace(ready=0, delayed=0) if one.queue in excused else one
+              for one in store.job_counts(queue.only)]
     found = alerts(stats_of(counts), thresholds)
     if all(alert.kind != "backlog" for alert in found) or not any(one.delayed for one in counts):
         return found

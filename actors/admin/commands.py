@@ -224,7 +224,8 @@ def _run_bulk(store: JobStore, message: Message, on_progress: ProgressCallback |
         case PurgeQueue() | PurgeTenant():
             return _purge(store, message, on_progress, sleep)
         case ForgetFailed(job_ids, queue, until_ms):
-            return Done(store.forget_failed(job_ids, queue, until_ms=until_ms, told=on_progress))
+            wrappers = _failed_wrappers(store, queue, until_ms) if job_ids is None else 0
+            return Done(max(0, store.forget_failed(job_ids, queue, until_ms=until_ms, told=on_progress) - wrappers))
         case PruneFinished(until_ms):
             return Done(store.prune_finished(until_ms=until_ms, told=on_progress))
         case RetryJobs():
@@ -232,11 +233,17 @@ def _run_bulk(store: JobStore, message: Message, on_progress: ProgressCallback |
         case RetryAllFailed(queue, until_ms):
             from callboard.core.scheduling.replace import retry_all_failed  # noqa: PLC0415 - producers don't need it
 
+            wrappers = _failed_wrappers(store, queue, until_ms)
             done = retry_all_failed(store, queue, until_ms, on_progress)
             kept = f"{done.kept:,} remain failed: another job holds their unique key"
-            return Done(done.jobs, kept if done.kept else "")
+            return Done(max(0, done.jobs - wrappers), kept if done.kept else "")
         case _:
             raise InvalidArgument(f"{type(message).__name__} is not a bulk admin command")
+
+
+def _failed_wrappers(store: JobStore, queue: str | None, until_ms: int | None) -> int:
+    """Count the wrappers of children that a command on all failed jobs covers too. Its reply leaves them out."""
+    return sum(one.failed_wrappers for one in store.job_counts(None if queue is None else [queue], until_ms))
 
 
 def _set(store: JobStore, message: Message) -> Done:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 READS: Final = frozenset({
     "counts", "fence", "in_order", "job", "job_states", "jobs", "read_entries", "read_wait_lists", "records",
-    "sessions", "unroutable_jobs", "waiting", "workflows",
+    "sessions", "unroutable_jobs", "waiting", "workflows", "job_counts",
 })
 WRITES: Final = frozenset({"apply_changes", "await_end", "cancel", "push", "retry_failed", "retry_these", "set_queue"})
 """The store operations that a node makes for its jobs."""

@@ -81,7 +81,7 @@ _FORWARDED: Final = frozenset({
     "reading_within", "record_minute", "remove_schedule", "report", "report_progress", "result_files",
     "retry_all_failed", "retry_failed", "retry_these", "sessions", "set_aging", "set_desired", "set_draining",
     "set_key", "set_limits", "set_paused", "set_queue", "set_schedule_paused", "state_within", "store_now_ms", "survey",
-    "throttle", "transaction_id", "unroutable_jobs", "waiting", "waiting_since", "erase", "tombstones",
+    "throttle", "transaction_id", "unroutable_jobs", "waiting", "waiting_since", "erase", "tombstones", "job_counts",
     "drop_queue", "server_load", "count_span", "pool", "flow_changes", "grow_sparingly", "name",
     "with_own_connection",  # only for the cluster's leases, which hold nothing of jobs
 })

@@ -24,6 +24,7 @@ from callboard.core.messages import (
     FollowEvents,
     NodeStatus,
 )
+from callboard.core.monitoring.waits import count_waiting
 from callboard.core.records import JobState
 from callboard.core.scheduling import opening_hours
 from callboard.core.storage.payload_keys import sealing_of
@@ -59,13 +60,12 @@ class ClientMonitoring(ClientNodes):
                    if isinstance(answer, NodeStatus) and answer.boot_id == boot_id}
         leaderless = not (answers or stored) and self._is_leaderless()
         sessions = _unresponsive(sessions) if leaderless else sessions
-        counts, unroutable = store.counts(), with_needs(store, store.unroutable_jobs(), sessions)
+        counts, unroutable = store.job_counts(), with_needs(store, store.unroutable_jobs(), sessions)
         fence = store.fence()
         running = store.jobs(JobState.RUNNING, None, RUNNING_MAX) if any(one.running for one in counts) else ()
         answers |= {boot_id: one.current(fence, running) for boot_id, one in stored.items()}
         found = status_of(mask_url(self.url), fence, sessions, counts, running, answers, unroutable,
-                          store.waiting() if any(queue.delayed for queue in counts) else (),
-                          hours=opening_hours.openings(store), leaderless=leaderless)
+                          count_waiting(store, counts), hours=opening_hours.openings(store), leaderless=leaderless)
         if found.nodes and found.leader is None:
             with suppress(QueueError):  # the cluster backend is unavailable, which the nodes report
                 found = replace(found, trouble=self.trouble())

@@ -47,7 +47,7 @@ READS: Final = frozenset({
     "await_end", "body_to_run", "characteristics", "close", "counts", "desired", "due_times", "fence", "first_waiters",
     "flow", "flows", "holders", "in_order", "job", "jobs", "key_limits", "listen", "minutes", "notifications_reliable",
     "opens", "read_wait_lists", "records", "remembered", "schedules", "sealing", "step_results", "store_now_ms",
-    "unroutable_jobs", "waiting", "waiting_since", "workflows", "server_load", "count_span",
+    "unroutable_jobs", "waiting", "waiting_since", "workflows", "server_load", "count_span", "job_counts",
 })
 """The attributes that are passed through to the store."""
 

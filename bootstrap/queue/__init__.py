@@ -120,7 +120,7 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
 
     def stats(self) -> QueueStats:
         """Return job counts for the whole store or, after `named`, for that queue."""
-        return stats_of(self.store.counts(self.only))
+        return stats_of(self.store.job_counts(self.only))
 
     def health(self, thresholds: Thresholds | None = None) -> QueueHealth:
         """Return the health (`healthy`, `warning` or `critical`), with the statistics that it is based on.

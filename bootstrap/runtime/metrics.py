@@ -115,7 +115,7 @@ def _histogram(name: str, help_text: str, labels: list[str],
 
 def of_cluster(store: JobStore) -> Iterator[Metric]:
     """Yield queue and node metrics from the store. A served queue appears before its first job."""
-    counts, sessions, now_ms = store.counts(), store.sessions(), store.store_now_ms()
+    counts, sessions, now_ms = store.job_counts(), store.sessions(), store.store_now_ms()
     hours = openings(store)
     by_queue: dict[str, int] = {}
     for view in sessions:

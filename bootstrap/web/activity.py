@@ -8,6 +8,7 @@ from callboard.core.error_record import read_error
 from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.throughput import JobEnd, scale_top, series_of_jobs, series_of_minutes
 from callboard.core.records import JobState
+from callboard.core.storage.wrappers import is_wrapper
 from callboard.core.text.printable import span
 from callboard.reads.workflows import is_flow
 
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
 FEW_JOBS: Final = 200
 """Up to this many ended jobs are charted one by one: the statistics arrive only after each minute."""
 LATEST_MAX: Final = 8
+_FURTHER_MAX: Final = 200
 _VISIBLE_PERCENT: Final = 1.5
 _TICKS: Final = 3
 
@@ -43,8 +45,17 @@ class Chart(NamedTuple):
 
 def ended_jobs(store: JobStore, limit: int = LATEST_MAX) -> list[JobRecord]:
     """Return up to `limit` completed jobs and as many failed ones, the latest first."""
-    jobs = [job for state in (JobState.COMPLETED, JobState.FAILED) for job in store.in_order(state, None, limit).jobs]
+    jobs = [job for state in (JobState.COMPLETED, JobState.FAILED) for job in _latest(store, state, limit)]
     return sorted(jobs, key=lambda job: -(job.finished_ms or 0))
+
+
+def _latest(store: JobStore, state: JobState, limit: int) -> list[JobRecord]:
+    page = store.in_order(state, None, limit)
+    jobs = [job for job in page.jobs if not is_wrapper(job.id, job.name)]
+    if len(jobs) < limit and page.next is not None:  # the leader ends wrappers in bunches
+        further = store.in_order(state, None, _FURTHER_MAX, page.next)
+        jobs += [job for job in further.jobs if not is_wrapper(job.id, job.name)]
+    return jobs[:limit]
 
 
 def activity(context: PageContext) -> dict[str, Any]:

@@ -12,9 +12,10 @@ from callboard.core.errors import CodecError, QueueError
 from callboard.core.lifecycle import LIVE
 from callboard.core.monitoring import causes
 from callboard.core.monitoring.attention import DIED, burst
-from callboard.core.monitoring.causes import OTHERS, Cause, Count, Counted, added, group_of
+from callboard.core.monitoring.causes import OTHERS, WRAPPERS, Cause, Count, Counted, added, group_of
 from callboard.core.monitoring.stored_causes import count_on, read_counted
 from callboard.core.records import JobState
+from callboard.core.storage.wrappers import is_wrapper
 from callboard.reads.family import has_listed_cause, remedies
 from callboard.reads.jobs import records_by_id
 
@@ -114,15 +115,19 @@ class Failures:
         self._repeats: dict[str, bool] = {}  # by job id, until the list changes
 
     def read(self, store: JobStore, failed: int, now_ms: int) -> Failed:
-        """Update and return the summary. `failed` is the store's current total. Raises StoreUnavailable."""
+        """Update and return the summary. `failed` is the store's total, with wrappers. Raises StoreUnavailable."""
         with self._lock:
             found = self._read(store, failed, now_ms)
-            if self._use_stored and self._partial is None and any(one.key not in self._sums[1] for one in found.groups):
+            if self._use_stored and self._partial is None and self._is_grouped_otherwise(found):
                 _log.info("the leader groups failures by cause differently, as it lacks a payload key or is "
                           "of another version: they are counted here")
                 self._use_stored, self._counted = False, Counted()
                 return self._read(store, failed, now_ms)
             return found
+
+    def _is_grouped_otherwise(self, found: Failed) -> bool:
+        return (any(one.key not in self._sums[1] for one in found.groups)
+                or any(is_wrapper(job.id, job.name) for job in self._newest.values()))
 
     def _read(self, store: JobStore, failed: int, now_ms: int) -> Failed:
         if self._partial is None:
@@ -132,8 +137,9 @@ class Failures:
         if self._sums[0] is not counted:
             self._sums = counted, added(one.counts for one in counted.slices)
             self._repeats = {}
-        sums = {key: one for key, one in self._sums[1].items() if key != OTHERS}
-        rare = counted.jobs - sum(one.jobs for one in sums.values())
+        sums = {key: one for key, one in self._sums[1].items() if key not in {OTHERS, WRAPPERS}}
+        rare = self._sums[1][OTHERS].jobs if OTHERS in self._sums[1] else 0
+        seen = rare + sum(one.jobs for one in sums.values())
         doubt = "about {}" if not whole and counted.jobs >= failed else "{} or more" if rare or not whole else "{}"
         jobs = list({one for job_id, _, retried in self._tried.values() for one in (job_id, retried)})
         records = records_by_id(store, jobs)
@@ -143,7 +149,7 @@ class Failures:
         own = {known: job for known, job in found.items() if not self._repeats[job.id]}
         advice = remedies(store, list(own.values()))
         groups = tuple(Group(known, advice[job.id], self._outcome(known, records), doubt) for known, job in own.items())
-        return Failed(groups, len(sums) - len(found) + len(own), counted.jobs, whole, rare + counted.unread,
+        return Failed(groups, len(sums) - len(found) + len(own), seen, whole, rare + counted.unread,
                       sum(known.jobs for known in found if known not in own))
 
     def _count(self, store: JobStore, failed: int, now_ms: int) -> None:

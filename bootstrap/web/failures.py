@@ -42,8 +42,7 @@ def page(context: PageContext) -> dict[str, Any]:
     groups, number, seen, whole, rare, parents = snapshot.failed
     failed = snapshot.status.jobs.failed_jobs
     reasons = f"{number:,}{' or more' * (rare > 0 or not whole)} reason{'s' * (number != 1 or rare > 0 or not whole)}"
-    own = max(1, failed - parents)
-    sentence = f"{count(own, 'job')} failed permanently, for {reasons}." if failed > 0 else (
+    sentence = f"{count(failed, 'job')} failed permanently, for {reasons}." if failed > 0 else (
         "There are no failed jobs.")
     under = _largest_cause(context, groups) if whole else (
         f"They are being counted: {seen:,} so far." if seen < failed else "They are being counted again.")

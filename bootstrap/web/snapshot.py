@@ -104,8 +104,9 @@ def read_snapshot(client: Client, kept: Kept) -> Snapshot:
     now_ms = store.store_now_ms()
     history = kept.past.read(store, now_ms)
     status = client.status(history)
+    failed = sum(one.failed for one in store.counts()) if status.jobs.failed_jobs else 0
     return Snapshot(
         now_ms=now_ms, status=status, history=history, schedules=store.schedules(),
         due=store.due_times(DUE_MAX),
-        failed=kept.failures.read(store, status.jobs.failed_jobs, now_ms),
+        failed=kept.failures.read(store, failed, now_ms),
     )

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.durable.children import ONLY_STEP
 from callboard.core.error_record import read_error
 from callboard.core.errors import NotFound
 from callboard.core.records import JobState, PageMark
+from callboard.core.storage.wrappers import is_wrapper
 from callboard.core.text.printable import span
 from callboard.core.workflows.progress import Stage, plan_of, stages
 from callboard.web.jobs import SEARCH_EVERY_S
@@ -16,6 +18,7 @@ from callboard.web.workflow import TEXT_MAX, name_of
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, JobsInOrder
+    from callboard.core.workflows.plan import FlowPlan
     from callboard.web.page_context import PageContext
 
 SHOWN_MAX: Final = 50
@@ -71,8 +74,14 @@ def page(context: PageContext) -> dict[str, Any]:
 def _read(store: JobStore, state: JobState, most: int, after: PageMark | None) -> Part:
     found = store.workflows(state, most, after)
     plans = {row.flow: plan_of(row) for row in store.flows([record.id for record in found.jobs])} if found.jobs else {}
+    found = found._replace(jobs=tuple(job for job in found.jobs if not _wraps_one_job(job, plans.get(job.id))))
     return Part(found, {flow: (list(stages(plan).values()).count(Stage.DONE), len(plan.steps))
                         for flow, plan in plans.items()})
+
+
+def _wraps_one_job(job: JobRecord, plan: FlowPlan | None) -> bool:
+    """Return True for a child that its parent started as a single job, not as a workflow."""
+    return is_wrapper(job.id, job.name) and plan is not None and [step.name for step in plan.steps] == [ONLY_STEP]
 
 
 def _sentence(parts: dict[str, Part]) -> str:

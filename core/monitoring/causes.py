@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.error_record import read_error
 from callboard.core.monitoring.minutes import MINUTE_MS
+from callboard.core.storage.wrappers import is_wrapper
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -28,6 +29,8 @@ CAUSES_MAX: Final = 150
 """The number of causes, the largest, that a slice keeps apart. The rest are merged."""
 OTHERS: Final = ""
 """The key of the merged causes."""
+WRAPPERS: Final = "wrappers"
+"""The key of the wrappers of child jobs. They are in the store's total, so they are counted, but never shown."""
 _FRAME: Final = re.compile(r'^\s*File "([^"]+)", line \d+, in (.+)$', re.MULTILINE)
 _OTHERS: Final = re.compile(r"/(?:site|dist)-packages/|/lib(?:64)?/python\d|/callboard/(?:core|backends|actors)/|^<"
                             r"|/callboard/(?:agent_runs|openai_agents|pydantic_ai\w*)\.py")
@@ -138,6 +141,9 @@ def counts_of(jobs: Iterable[JobRecord], now_ms: int) -> dict[str, Count]:
     keys: dict[tuple[str, bytes | None], str] = {}
     alike: dict[str, list[JobRecord]] = {}
     for job in jobs:
+        if is_wrapper(job.id, job.name):
+            alike.setdefault(WRAPPERS, []).append(job)
+            continue
         if (job.name, job.error) not in keys:
             keys[job.name, job.error] = cause_of(job.name, read_error(job.error)).key
         alike.setdefault(keys[job.name, job.error], []).append(job)

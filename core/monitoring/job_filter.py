@@ -17,6 +17,7 @@ from callboard.core.errors import CodecError, InvalidArgument
 from callboard.core.limits.wait_lists import is_of_tenant
 from callboard.core.monitoring.search import SEARCH_MAX, Term, fits
 from callboard.core.records import JobState
+from callboard.core.storage.wrappers import is_wrapper
 from callboard.core.text.typed import age_s
 
 if TYPE_CHECKING:
@@ -77,7 +78,12 @@ class JobFilter(NamedTuple):
     ids: tuple[str, ...] | None = None
 
     def fits(self, job: JobRecord) -> bool:
-        """Return True if a job meets the conditions on its record. Those on a step need a read."""
+        """Return True if a job meets the conditions on its record. Those on a step need a read.
+
+        A child's wrapper fits only if it is asked for, by its id or its name.
+        """
+        if self.ids is None and self.name is None and is_wrapper(job.id, job.name):
+            return False
         name, _, version = job.name.partition("@")
         return (self.state in (None, job.state) and self.queue in (None, job.queue) and self.version in (None, version)
                 and (self.name in (None, job.name) or (self.version is not None and self.name == name))

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.limits.wait_lists import asked_ms_of, key_of_list
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.scheduling.opening_hours import Opening, waiting_since
-from callboard.core.storage.ids import flow_of
+from callboard.core.storage.ids import FLOW_NAME, flow_of
 from callboard.core.storage.wait_lists import ADMIT_LATER, FLOW, FOR_ADMISSION, LATER, STEP
+from callboard.core.storage.wrappers import is_wrapper
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -207,7 +208,9 @@ class _WaitLists:
 
     def _step(self, counts: QueueCounts) -> Wait:
         queue, counted = counts.queue, self._counted.get(counts.queue)
-        head = [one for wait_list in (STEP, FLOW) for one in self._seen.heads.get(wait_list + queue, ())]
+        flows = [one for one in self._seen.heads.get(FLOW + queue, ())
+                 if self._steps_cut or not is_wrapper(one.id, FLOW_NAME)]
+        head = [*self._seen.heads.get(STEP + queue, ()), *flows]
         jobs, at_least = max(len(head), counted.others if counted else 0), False
         if head and self._steps_cut:
             rest = self._untimed(counts)

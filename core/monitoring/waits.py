@@ -156,6 +156,15 @@ def _since_ms(store: JobStore, groups: Sequence[WaiterGroup], heads: Mapping[str
     return {name: min(instants) for name, instants in times.items() if instants}
 
 
+def count_waiting(store: JobStore, counts: Sequence[QueueCounts]) -> Sequence[WaitingCount]:
+    """Return `store.waiting()`, less the wrappers that `counts` leave out. A count at its limit must stay there."""
+    counted = store.waiting() if any(one.delayed for one in counts) else ()
+    if is_cut(one.others for one in counted):
+        return counted
+    wrappers = {one.queue: one.waiting_wrappers for one in counts}
+    return [one._replace(others=max(0, one.others - wrappers.get(one.queue, 0))) for one in counted]
+
+
 def read_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int,
                counted: Sequence[WaitingCount] | None = None) -> dict[str, Waits]:
     """Return the waits of each queue whose jobs wait for anything but their due time. Raises StoreUnavailable.
@@ -167,10 +176,10 @@ def read_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int,
         store: The store to read.
         counts: The counts of all queues.
         now_ms: The store's time.
-        counted: The result of `store.waiting()`, if the caller has it.
+        counted: The result of `count_waiting`, if the caller has it.
     """
     if counted is None:
-        counted = store.waiting() if any(one.delayed for one in counts) else ()
+        counted = count_waiting(store, counts)
     steps_cut, limits_cut = is_cut(one.others for one in counted), is_cut(one.lines for one in counted)
     stepped = [one.queue for one in counts if one.delayed] if steps_cut else [
         one.queue for one in counted if one.others]
@@ -200,13 +209,13 @@ def count_timed(store: JobStore, limit: int = WAITING_MAX) -> list[tuple[SpanCou
     return [store.count_span(name, f"{name} ", limit) for name in (LATER, ADMIT_LATER)]
 
 
-def without_sleepers(store: JobStore, counts: Iterable[QueueCounts], threshold: int) -> list[QueueCounts]:
+def without_sleepers(store: JobStore, counts: Sequence[QueueCounts], threshold: int) -> list[QueueCounts]:
     """Return the counts without sleeping jobs, and without workflows and steps that wait for other jobs.
 
     If those are too many to count and subtract, the other jobs are counted instead: a lower bound, from the first
     `WAITING_MAX` plus `threshold` jobs of each kind of wait list.
     """
-    limit, (first, till), waiting = WAITING_MAX + threshold, span_of(FOR_ADMISSION), store.waiting()
+    limit, (first, till), waiting = WAITING_MAX + threshold, span_of(FOR_ADMISSION), count_waiting(store, counts)
     timed = count_timed(store, limit)
     excluded, awake = Counter({one.queue: one.others for one in waiting}), Counter[str]()
     for queue, jobs, slept in (one for span in timed for one in span):

@@ -41,7 +41,17 @@ class OperatorStore(QueueStore, Protocol):
     """
 
     def counts(self, queues: Sequence[str] | None = None) -> tuple[QueueCounts, ...]:
-        """Count jobs by queue and state. None selects every known queue."""
+        """Count jobs by queue and state. None selects every known queue.
+
+        `completed` and `cancelled` never count wrappers (`core.storage.wrappers`).
+        """
+        ...
+
+    def job_counts(self, queues: Sequence[str] | None = None, until_ms: int | None = None) -> tuple[QueueCounts, ...]:
+        """Return `counts` as people see them: without the wrappers that wait, or failed by `until_ms` (None: now).
+
+        Wrappers are found by two scans of up to `core.storage.wrappers.SCAN_MAX` jobs. Any beyond those are counted.
+        """
         ...
 
     def fence(self) -> FenceView:

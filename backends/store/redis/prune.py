@@ -128,8 +128,7 @@ class PrunePart(Part):
 
     def drop_queue(self, queue: str) -> bool:
         store = cast("JobStore", self)
-        (counts,) = store.counts([queue])
-        if counts.completed + counts.cancelled and any(store.jobs(state, queue, 1) for state in FINISHED_STATES):
+        if any(store.jobs(state, queue, 1) for state in FINISHED_STATES):
             return False
         return bool(self._call("drop_queue", queue)[0])
 

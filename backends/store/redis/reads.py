@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.store import refusals
 from callboard.core.checks import check_page
 from callboard.core.errors import StoreError
+from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.leader.unroutable import GROUP_COUNT_MAX, GROUPS_MAX, unpack_known
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import (
@@ -24,6 +25,7 @@ from callboard.core.records import (
     WaitingCount,
     WaitLists,
 )
+from callboard.core.storage import wrappers
 from callboard.core.storage.wait_list_reads import LENGTHS_MAX
 from callboard.core.storage.wait_lists import span_of
 
@@ -47,15 +49,24 @@ _ANY_STATE: Final = (
 """Live jobs are scanned together: after the state that retried ones come from, and before those that they end in."""
 
 
+def _counts(row: Sequence[Any]) -> QueueCounts:
+    name, delayed, ready, assigned, running, failed, completed, cancelled, paused, depth, aging_ms = row
+    return QueueCounts(shown_text(name), delayed, ready, assigned, running, failed, completed, cancelled, paused,
+                       None if depth < 0 else depth, None if aging_ms < 0 else aging_ms / 1000)
+
+
 class ReadPart(Part):
     """Reads of `callboard.core.ports.OperatorStore` and `LifeStore`."""
 
     def counts(self, queues: Sequence[str] | None = None) -> tuple[QueueCounts, ...]:
         (found,) = self._call("counts", False if queues is None else list(queues))
-        return tuple(
-            QueueCounts(shown_text(name), delayed, ready, assigned, running, failed, completed, cancelled, paused,
-                        None if depth < 0 else depth, None if aging_ms < 0 else aging_ms / 1000)
-            for name, delayed, ready, assigned, running, failed, completed, cancelled, paused, depth, aging_ms in found)
+        return tuple(map(_counts, found))
+
+    def job_counts(self, queues: Sequence[str] | None = None, until_ms: int | None = None) -> tuple[QueueCounts, ...]:
+        found, waiting, failed = self._call("job_counts", False if queues is None else list(queues),
+                                            NUMBER_MAX if until_ms is None else until_ms, wrappers.SCAN_MAX)
+        return wrappers.without_wrappers(map(_counts, found), {shown_text(queue): jobs for queue, jobs in waiting},
+                                         {shown_text(queue): jobs for queue, jobs in failed})
 
     def sessions(self) -> tuple[SessionView, ...]:
         (found,) = self._call("sessions")

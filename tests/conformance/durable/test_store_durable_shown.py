@@ -20,6 +20,8 @@ from callboard.core.durable.sleepers import due_ms_of
 from callboard.core.execution.run_entries import put_steps
 from callboard.core.kv.kinds import AWAITS, DATA, EVENT
 from callboard.core.kv.values import Change, Drop, Put
+from callboard.core.messages import ForgetFailed
+from callboard.core.monitoring.health import QueueStats
 from callboard.core.monitoring.history import timeline
 from callboard.core.records import JobState
 from callboard.healthcheck import HealthChecker
@@ -380,13 +382,14 @@ def test_bad_children_are_one_cause_whose_buttons_retry_the_topmost_parents(days
         days.work(1)
     middle = days.queue.children("a")[0].job_id
     pages = days.queue.children(middle)[0].id
-    assert len(days.queue.failed.list()) == 18
+    assert len(days.queue.failed.list()) == 12
     assert days.queue.job(middle).error.startswith("ValueError: the page is unreadable; ")
     for job_id in ("a", middle, pages, f"{pages}~jobs~2", f"{pages}~shown.text"):
         assert "`callboard failed retry a`" in days.why(job_id).sentence
     for page in (days.page("job", id=f"{pages}~jobs~1"), days.page("workflow", id=pages)):
         assert re.findall(">(Retry[^<]*)</button>", page) == ["Retry parent shown.folder"]
-    assert heading(days.page("failures")) == "6 jobs failed permanently, for 1 reason."
+    assert heading(days.page("failures")) == "12 jobs failed permanently, for 1 reason."
+    assert "6 of them are parent jobs and workflows" in days.page("failures")
     (cause,) = causes(days)
     BAD_PAGES.clear()
     days.board.give("retry-one", cause=cause)
@@ -396,6 +399,75 @@ def test_bad_children_are_one_cause_whose_buttons_retry_the_topmost_parents(days
     eventually(lambda: "Retry: 2 of 2 done." in days.page("failures"), 30, "the retries")
     days.work()
     assert (days.queue.results("abc", 0), days.queue.failed.list()) == ([None] * 3, ())
+
+
+@callboard.job(name="shown.call")
+def call():
+    if not callboard.current_job().receive("answer"):
+        raise callboard.PermanentError("refused")
+
+
+@callboard.job(name="shown.ticket", max_attempts=1)
+def ticket():
+    callboard.current_job().run("call", call.bind())
+
+
+def tickets(days: Shown, number: int) -> list[str]:
+    """Start parents whose children wait for an answer."""
+    ids = [days.queue.push(ticket.bind()) for _ in range(number)]
+    days.work()
+    return ids
+
+
+def answer(days: Shown, ids: list[str], *, value: bool) -> None:
+    for job_id in ids:
+        days.queue.send(job_id, "answer", value)
+    days.work()
+
+
+def counted_everywhere(days: Shown, state: str) -> set[float]:
+    """Return the numbers of jobs in a state by the status, the metrics, and the lists of the API and of the page."""
+    (queue,) = (one for one in days.board.client.status().queues if one.queue == days.queue.name)
+    (gauge,) = (one for one in of_cluster(days.rig.store) if one.name == "callboard_jobs")
+    measured = [one.value for one in gauge.samples if one.labels == {"queue": queue.queue, "state": state}]
+    on_page = set(re.findall(r'href="/job\?id=([^"]+)"', days.page("jobs", q=f"state:{state}")))
+    return {getattr(queue, state), *measured, len(days.queue.jobs(state=state)), len(on_page)}
+
+
+def test_a_child_counts_once_in_each_state(days: Shown):
+    good, bad, dropped = tickets(days, 3)
+    assert (days.queue.stats().pending_jobs, counted_everywhere(days, "delayed")) == (6, {6})
+    assert [one.waits.jobs for one in days.board.client.status().queues if one.delayed] == [0]
+    assert "There are no workflows." in days.page("workflows")
+    answer(days, [good], value=True)
+    answer(days, [bad], value=False)
+    days.queue.cancel(dropped)
+    days.queue.cancel(days.queue.children(dropped)[0].id)
+    days.work()
+    assert [counted_everywhere(days, state) for state in ("completed", "failed", "cancelled")] == [{2}] * 3
+    assert days.queue.stats() == QueueStats(4, 0, 0, 2, 2)
+    assert heading(days.page("")).startswith("2 jobs have failed")
+    assert heading(days.page("failures")) == "2 jobs failed permanently, for 1 reason."
+    assert "/workflow?id=" not in days.page("")
+    wrapper = days.queue.children(bad)[0].id
+    assert days.queue.job(wrapper).state == "failed"
+    for asked in ({"name": "~workflow"}, {"ids": [wrapper]}):
+        assert [job.id for job in days.queue.jobs(state="failed", **asked)] == [wrapper]
+
+
+def test_commands_on_all_failed_jobs_cover_the_wrappers_and_do_not_count_them(days: Shown):
+    answer(days, ids := tickets(days, 3), value=False)
+    first = days.queue.failed.list(4)
+    rest = days.queue.failed.list(4, before=first[-1].id)
+    assert sorted(job.name for job in (*first, *rest)) == ["shown.call"] * 3 + ["shown.ticket"] * 3
+    assert (len(first), days.queue.failed.retry_all()) == (4, 6)
+    assert {days.queue.job(days.queue.children(job_id)[0].id).state for job_id in ids} == {"waiting"}
+    days.work()
+    until_ms = days.rig.store.store_now_ms()
+    days.work(60)
+    answer(days, tickets(days, 1), value=False)
+    assert days.board.client.order(ForgetFailed(None, None, until_ms)).count == 6
+    assert (days.queue.failed.flush(), days.rig.store.jobs(JobState.FAILED, None, 9)) == (2, ())
 
 
 def test_a_parent_is_a_failure_of_its_own_once_its_child_has_left_the_list(days: Shown):

@@ -1,16 +1,3 @@
--- needs: wait_lists
--- Arg = {queues (or false for all)}. Queue = {assigned, running, failed, completed, cancelled, paused, depth, aging}.
-local names, out = A[Arg.queues], {}
-if not names then
-  names = CALL('SMEMBERS', P .. 'queues')
-  table.sort(names)
-end
-for i, name in ipairs(names) do
-  local v = CALL('HMGET', P .. 'q:' .. name, 'assigned', 'running', 'failed', 'completed', 'cancelled', 'paused',
-    'depth', 'aging')
-  out[i] = {name, jobs_in(name, DELAYED, WAITING), jobs_in(name, READY), tonumber(v[Queue.assigned] or '') or 0,
-    tonumber(v[Queue.running] or '') or 0, tonumber(v[Queue.failed] or '') or 0,
-    tonumber(v[Queue.completed] or '') or 0, tonumber(v[Queue.cancelled] or '') or 0, v[Queue.paused] == '1',
-    tonumber(v[Queue.depth] or '') or -1, tonumber(v[Queue.aging] or '') or -1}
-end
-return reply(out)
+-- needs: wait_lists, queue_counts
+-- Arg = {queues (or false for all)}.
+return reply(counts_of(A[Arg.queues]))

@@ -61,3 +61,21 @@ WHERE w.line = ? ORDER BY w.place, w.pack, w.till LIMIT ?
 -- name: lengths
 SELECT line, sum(till - first) FROM callboard_waits {by callboard_waits_line}
 WHERE line > ? AND line < ? GROUP BY line ORDER BY line LIMIT ?
+
+-- Wrappers (core/storage/wrappers.py) have the name ?1, and ids from ?2 up to but excluding ?3.
+-- name: any_child
+SELECT min(id) FROM callboard_packs WHERE id >= ? AND id < ?
+
+-- name: waiting_wrappers
+SELECT p.queue, count(*) FROM (
+    SELECT pack FROM callboard_waits {by callboard_waits_line}
+    WHERE line >= ?4 AND line < ?5 ORDER BY line, place LIMIT ?6) AS w
+{beside callboard_packs p pack = w.pack}
+WHERE p.name = ?1 AND p.id >= ?2 AND p.id < ?3 GROUP BY p.queue
+
+-- name: failed_wrappers
+SELECT p.queue, count(*) FROM (
+    SELECT pack FROM callboard_ends {by callboard_ends_over}
+    WHERE state = ?4 AND finished_ms <= ?5 ORDER BY finished_ms DESC LIMIT ?6) AS e
+{beside callboard_packs p pack = e.pack}
+WHERE p.name = ?1 AND p.id >= ?2 AND p.id < ?3 GROUP BY p.queue

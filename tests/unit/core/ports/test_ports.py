@@ -19,7 +19,7 @@ OPERATIONS = {
     "begin_term", "adopt", "survey", "poll", "assign", "promote_due", "end_session", "prune",
     "open_session", "beat", "report", "close_session", "take", "subscribe_dispatch", "mark_started", "finish",
     "job", "jobs", "records", "job_states", "await_end", "counts", "sessions", "fence", "unroutable_jobs", "in_order",
-    "workflows", "waiting", "count_span", "read_wait_lists",
+    "job_counts", "workflows", "waiting", "count_span", "read_wait_lists",
     "retry_failed", "retry_these", "retry_all_failed", "forget_failed", "prune_finished", "cancel", "purge",
     "set_queue", "set_draining", "erase", "tombstones", "drop_queue", "server_load",
     "characteristics", "listen", "notifications_reliable", "notify", "close",
