@@ -252,7 +252,6 @@ def _rows(context: PageContext, queue: QueueView, line: QueueLine, rates: Pace |
     top = max([*waiting, due, 1])
     slots = sum(pool.slots for _, pool in pools)
     busy = _busy(context, pools) or [0.0] * len(waiting)
-    rate = round(rates.ended) if rates else 0
     new = round(rates.came) if rates else 0
     return [
         ForecastRow("Waiting", "; ".join(queue.apart), waiting_text(queue) or "0",
@@ -260,7 +259,7 @@ def _rows(context: PageContext, queue: QueueView, line: QueueLine, rates: Pace |
                     f"grows by {queue.grows:,} a minute" if queue.grows else
                     f"empty at {empty_at(context, minutes)}" if minutes is not None else "",
                     charts.ramp(due, top, SOON_MINUTES, minutes) if due else _NOTHING, worse=queue.grows > 0),
-        ForecastRow("Finished", "a minute", f"{rate:,}",
+        ForecastRow("Finished", "in the last full minute", f"{line.completed[-1] + line.failed[-1]:,}",
                     charts.bars(line.completed, line.failed, "Finished by the minute"),
                     f"{count(new, 'new one')} a minute" if new else ""),
         ForecastRow("Wait before start", "longest of each minute", snapshot.age(queue.waits.due_since_ms),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from statistics import median
+from statistics import fmean, median
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.monitoring.rollups import KeyUse
@@ -27,8 +27,20 @@ class Pace(NamedTuple):
     came: float
 
 
+class _Minute(NamedTuple):
+    """The executions that ended in a minute, and the backlog at its start and end."""
+
+    ended: int
+    before: int
+    after: int
+
+    @property
+    def is_stalled(self) -> bool:
+        return not self.ended and self.before > 0 and self.after > 0
+
+
 def pace(ended: Sequence[int], waiting: Sequence[int | None]) -> Pace | None:
-    """Estimate a queue's throughput and arrival rate.
+    """Estimate a queue's throughput and arrival rate. After a standstill, only the time since counts.
 
     Args:
         ended: The executions that ended in each minute, with any outcome, oldest first.
@@ -38,19 +50,36 @@ def pace(ended: Sequence[int], waiting: Sequence[int | None]) -> Pace | None:
         The rates, or None if no minute has a backlog sample at both its start and its end.
     """
     last = range(max(1, len(ended) - RECENT_MINUTES), len(ended))
-    known = [(ended[at], before, after) for at in last
+    known = [_Minute(ended[at], before, after) for at in last
              if (before := waiting[at - 1]) is not None and (after := waiting[at]) is not None]
     if not known:
         return None
+    known = _since_standstill(known)
     usual, late = _pace(known), known[-_TREND_MINUTES:]
-    rose, fell = all(after > before for _, before, after in late), all(after < before for _, before, after in late)
+    rose, fell = all(one.after > one.before for one in late), all(one.after < one.before for one in late)
     turned = (rose and usual.came <= usual.ended) or (fell and usual.came >= usual.ended)
     return _pace(late) if turned else usual
 
 
-def _pace(known: Sequence[tuple[int, int, int]]) -> Pace:
-    busy = [done for done, before, after in known if before and after] or [done for done, _, _ in known]
-    return Pace(median(busy), max(0.0, median(done + after - before for done, before, after in known)))
+def _since_standstill(minutes: list[_Minute]) -> list[_Minute]:
+    """Leave out a standstill that is over, and the minutes before it.
+
+    Long jobs also leave minutes in which none ends. Those recur, so after several gaps it takes a trend to drop them.
+    """
+    ends = [at for at in range(1, len(minutes)) if minutes[at - 1].is_stalled and not minutes[at].is_stalled]
+    if not ends or minutes[-1].is_stalled:
+        return minutes
+    since = minutes[ends[-1] :]
+    return since if len(ends) == 1 or len(since) >= _TREND_MINUTES else minutes
+
+
+def _pace(minutes: Sequence[_Minute]) -> Pace:
+    came = max(0.0, median(one.ended + one.after - one.before for one in minutes))
+    if busy := [one.ended for one in minutes if one.before and one.after]:
+        return Pace(median(busy) or fmean(busy), came)  # long jobs would have a median of 0
+    # The queue had no backlog for a whole minute. Where one has just begun, it can end at least as many as it did then.
+    latest = minutes[-1].ended if minutes[-1].after else 0
+    return Pace(max(latest, median(one.ended for one in minutes)), came)
 
 
 def minutes_left(waiting: int, rates: Pace | None, factor: float = 1.0) -> float | None:
@@ -75,11 +104,8 @@ def ends_ms(started_ms: int, now_ms: int, fraction: float | None) -> int | None:
 
 
 def key_pace(name: str, minutes: Sequence[Rollup]) -> Pace | None:
-    """Return the rates of a key or prefix, or None if unknown. After a standstill, only the time since counts."""
+    """Return the rates of a key or prefix, or None if unknown."""
     if not any(name in one.keys for one in minutes):
         return None
     uses = [one.keys.get(name, KeyUse()) if one.keys else None for one in minutes]
-    stalled = [use is not None and use.waiting > 0 and not use.began for use in uses]
-    ended = [at for at in range(1, len(uses) - 1) if stalled[at - 1] and stalled[at] and not any(stalled[at + 1 :])]
-    uses = uses[ended[0] :] if ended else uses
     return pace([use.began if use else 0 for use in uses], [None if use is None else use.waiting for use in uses])

@@ -33,6 +33,23 @@ def test_three_minutes_in_a_row_change_the_trend():
     assert (growth(falling), minutes_left(1_020, falling)) == (0, 17)
 
 
+def test_a_standstill_that_is_over_is_left_out():
+    burst_after_outage = pace([0, 0, 0, 1, 340, 20, 8, 8, 46], [1, 1, 1, 0, 0, 0, 0, 0, 104])
+    assert burst_after_outage == Pace(46, 14)
+    first_minute_after_outage = pace([0] * 10 + [60], [*range(10, 110, 10), 50])
+    assert first_minute_after_outage == Pace(60, 10)
+
+
+def test_a_standstill_that_lasts_counts():
+    assert growth(pace([60] * 12 + [0] * 4, [100] * 12 + [110, 120, 130, 140])) == 10
+
+
+def test_the_gaps_between_long_jobs_are_no_standstill():
+    ended = [int(minute % 5 == 0) for minute in range(16)]
+    rates = pace(ended, [20 - minute // 5 for minute in range(16)])
+    assert minutes_left(17, rates) == pytest.approx(85)
+
+
 def test_forecast_does_not_guess_without_data():
     assert pace([5] * 16, [None] * 16) is None
     assert pace([], []) is None
