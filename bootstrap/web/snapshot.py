@@ -8,7 +8,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.monitoring.minutes import MINUTE_MS, History
-from callboard.core.text.printable import span
+from callboard.core.text.printable import elapsed
 from callboard.reads.periods import Periods
 from callboard.web.failed import PAST_MINUTES, Failures
 from callboard.web.redaction import NodeNames
@@ -49,7 +49,7 @@ class Snapshot:
 
     def age(self, since_ms: int | None) -> str:
         """Format the time elapsed since `since_ms`, or return "" for None."""
-        return "" if since_ms is None else span(max(0, self.now_ms - since_ms))
+        return "" if since_ms is None else elapsed(max(0, self.now_ms - since_ms))
 
     def queue(self, name: str) -> QueueView | None:
         """Return a queue known to the store or a node, or None."""

@@ -22,7 +22,7 @@ from callboard.core.monitoring.minutes import OTHERS
 from callboard.core.monitoring.rollups import HOUR, KeyUse
 from callboard.core.monitoring.runs import Runs
 from callboard.core.records import KeyLimit
-from callboard.core.text.printable import first_names, printable, span
+from callboard.core.text.printable import elapsed, first_names, printable
 from callboard.reads.key_usage import key_uses, one_key
 from callboard.web import charts, key_commands
 from callboard.web.page_context import period_of
@@ -231,7 +231,7 @@ def line_of(context: PageContext, view: KeyView, keys: Keys) -> KeyLine:
                                         "main")
     return KeyLine(
         view, _describe_key(view), view.stop and _stopper(context, view.name, view.stop, now_ms),
-        "" if view.since_ms is None else f"for {span(max(0, now_ms - view.since_ms))}",
+        "" if view.since_ms is None else f"for {elapsed(max(0, now_ms - view.since_ms))}",
         f"{view.running:,}" if most is None else f"{view.running:,} of {most:,}",
         charts.bars(began, [], f"{view.name}: {sum(began):,} jobs were admitted", before), *_next(context, view, keys),
         start, forms)

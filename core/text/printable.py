@@ -111,6 +111,14 @@ def span(ms: float) -> str:
     return f"{seconds:.0f} s" if seconds >= _DECIMALS_BELOW_S else f"{seconds:.1f} s"
 
 
+def elapsed(ms: float) -> str:
+    """Format the time that has passed as `span` does, but count only whole minutes, hours or days."""
+    for size_ms in (86_400_000, 3_600_000, 60_000):
+        if ms >= 2 * size_ms:
+            return span(ms // size_ms * size_ms)
+    return span(ms)
+
+
 def running_text(value: Any) -> str | None:
     """Return the text of a piece that continues the one before: a string, or an agent's `{"text": ...}`."""
     text = value.get("text") if isinstance(value, dict) and len(value) == 1 else value

@@ -21,6 +21,7 @@ from callboard.stores import migrate_store
 MISUSE = {
     "unknown command": (["stauts"], "no command 'stauts' (did you mean 'status'?); see callboard --help"),
     "unknown subcommand": (["failed", "lst"], "no command 'lst' (did you mean 'list'?); see callboard failed --help"),
+    "a port": (["web", "--port", "8400"], "no option '--port': give --address HOST:PORT"),
     "unknown option": (["push", "x", "--quue", "y"], "no option '--quue' (did you mean '--queue'?); see callboard pu"),
     "unknown option of a subcommand": (["failed", "list", "--jsn"], "(did you mean '--json'?); see callboard failed l"),
     "unknown subcommand of a command": (["node", "drian", "n1"], "(did you mean 'drain'?)"),

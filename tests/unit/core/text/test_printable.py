@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 import callboard
 from callboard import testing
 from callboard.backends.clock import SystemClock
-from callboard.core.text.printable import json_text, printable, quoted
+from callboard.core.text.printable import elapsed, json_text, printable, quoted
 from callboard.runtime.logs import EventLog
 
 
@@ -97,3 +97,8 @@ def test_keys_and_numbers_that_json_lacks_become_text():
     value = [{b"name": (float("nan"), {(1, 2): float("-inf")}), 7: 1.5, None: b"x"}]
     assert json.loads(json_text(value), parse_constant=pytest.fail) == [
         {"b'name'": ["NaN", {"(1, 2)": "-Infinity"}], "7": 1.5, "null": "b'x'"}]
+
+
+def test_elapsed_time_is_not_rounded_up_to_the_next_minute():
+    assert [elapsed(ms) for ms in (1_500, 119_000, 150_400, 180_000, 10_000_000)] == [
+        "1.5 s", "119 s", "2 min", "3 min", "2 h"]
