@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from callboard.core.messages import NodeStatus
     from callboard.core.monitoring.health import QueueStats
     from callboard.core.monitoring.minutes import History
+    from callboard.core.monitoring.node_usage import NodeUsage
     from callboard.core.ports import JobStore
     from callboard.core.records import (
         FenceView,
@@ -68,6 +69,9 @@ class NodeView:
         isolating: True if it runs a job alone because two nodes died running it. Others may join after 30 seconds.
         restarts: The restart count of each of its actors.
         scraped: True if its metrics are scraped. While it leads, they include the cluster's.
+        busy: The number of slots that run a job, without the jobs that wait on the node. None if it did not answer.
+        usage: Its `cpu_percent` (100 is one core), `cores` and `memory_bytes`, with its worker processes. None if it
+            did not answer, has just started, runs on macOS or Windows, or has version 1.2.0 or earlier.
     """
 
     node: str
@@ -84,6 +88,8 @@ class NodeView:
     pools: tuple[PoolStatus, ...]
     restarts: dict[str, int]
     scraped: bool = False
+    busy: int | None = None
+    usage: NodeUsage | None = None
 
     @property
     def slots(self) -> int:
@@ -342,7 +348,15 @@ def _node(view: SessionView, fence: FenceView, replies: NodeStatus | None) -> No
                     for pool in sorted(view.pools, key=lambda pool: pool.report.name)),
         restarts={} if replies is None else dict(sorted(replies.actors.items())),
         scraped=replies is not None and replies.scraped,
+        busy=None if replies is None else _busy(view, replies), usage=None if replies is None else replies.usage,
     )
+
+
+def _busy(view: SessionView, status: NodeStatus) -> int:
+    """Count the jobs that a node runs. Beyond the length of its list, those that it holds in its slots must do."""
+    if len(status.running) < RUNNING_MAX:
+        return len(status.running)
+    return max(RUNNING_MAX, sum(min(pool.held, pool.report.slots) for pool in view.pools))
 
 
 def with_warnings(status: Status, store: JobStore) -> Status:

@@ -368,6 +368,7 @@ class Commands:
             pools=tuple(parts.pools[name].report for name in parts.directory.names(WORKER) if name in parts.pools),
             running=tuple(running[:RUNNING_MAX]),
             version=parts.info.version,
+            usage=parts.usage(),
             scraped=now_s - parts.scraped_s[0] < SCRAPED_S,
             unready={pool.report.name: found for pool in list(parts.pools.values())
                      if pool.report.slots and (found := pool.executor.readiness()).is_notable},

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from callboard.actors.pool.completions import Left, PoolState
     from callboard.core.config import NodeConfig, PoolConfig
     from callboard.core.execution.meter import Meter
+    from callboard.core.monitoring.node_usage import NodeUsage
     from callboard.core.ports import Clock, ClusterBackend, ExecutorHost, JobStore
     from callboard.core.records import NodeInfo, QueueCounts
 
@@ -63,6 +64,7 @@ class Parts:
         counted: Receives the store's counts each minute while this node leads. Must not block.
         leads: Receives the epoch of each term that this node begins. Must not block.
         shares_commits: Returns whether steps have recently queued for this node's commits.
+        usage: Returns the node's recent CPU and memory, if known. Must not block.
         draw: Returns a random number in [0, 1) for jitter; seeded in simulations.
         epoch: A one-item list with the epoch in which this node leads, for events.
         deposed: A one-item list with the previous leader's boot id; "" if that was this node.
@@ -98,6 +100,7 @@ class Parts:
     leads: Callable[[int], None] = lambda _epoch: None
     counted: Callable[[Sequence[QueueCounts]], None] = lambda _counts: None
     shares_commits: Callable[[], bool] = bool
+    usage: Callable[[], NodeUsage | None] = lambda: None
     draw: Callable[[], float] = random.random
     epoch: list[int] = field(default_factory=lambda: [0])
     deposed: list[str] = field(default_factory=lambda: [""])

@@ -53,6 +53,7 @@ boot_ns: Final = _own.boot_ns
 """Nanoseconds of a clock that all processes of this machine share, and that goes on while it is suspended."""
 boot_id: Final = _own.boot_id
 machine_memory: Final = _family.machine_memory
+usable_cores: Final = _features.usable_cores
 
 # Processes ------------------------------------------------------------------------------------------------------------
 
@@ -69,6 +70,7 @@ process_start: Final = _own.process_start
 process_usage: Final = _features.process_usage
 reset_peak_memory: Final = _features.reset_peak_memory
 used_bytes: Final = _own.used_bytes
+proportional_bytes: Final = _features.proportional_bytes
 block_allocations: Final = _features.block_allocations
 limit_malloc_arenas: Final = _features.limit_malloc_arenas
 trim_heap: Final = _features.trim_heap

@@ -111,6 +111,17 @@ def process_usage(pid: int) -> tuple[int | None, int | None]:
     return None, None
 
 
+def proportional_bytes(pid: int) -> int:
+    """Return 0: only Linux divides shared pages among their processes."""
+    del pid
+    return 0
+
+
+def usable_cores() -> float:
+    """Return the number of the machine's cores."""
+    return float(os.cpu_count() or 1)
+
+
 def reset_peak_memory() -> None:
     """Do nothing: see `process_usage`."""
 

@@ -116,6 +116,23 @@ def used_bytes(pid: int) -> int:
     return (resident - of_files) * resource.getpagesize()
 
 
+def proportional_bytes(pid: int) -> int:
+    """Return a process's resident memory with its share of shared pages, or 0 if it has just died."""
+    try:
+        return int(_read(f"{pid}/smaps_rollup").partition(b"\nPss:")[2].split()[0]) << 10
+    except (OSError, ValueError, IndexError):  # a sandbox lacks the file, or the process is another user's
+        return used_bytes(pid)
+
+
+def usable_cores() -> float:
+    """Return the number of cores that this process may use, within its container's quota."""
+    cores = float(len(os.sched_getaffinity(0)))
+    with suppress(OSError, ValueError), open("/sys/fs/cgroup/cpu.max", "rb") as file:  # noqa: PTH123 - as in _read
+        quota_us, period_us = map(int, file.read().split())  # without a quota, the first word is `max`
+        return min(cores, round(quota_us / period_us, 2))
+    return cores
+
+
 def block_allocations(pid: int) -> Callable[[], None] | None:
     """Make a process's further allocations fail. Return a function that lifts that, or None if it is not permitted."""
     try:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.monitoring.forecast import ends_ms
 from callboard.core.monitoring.minutes import MINUTE_MS
+from callboard.core.monitoring.node_usage import cpu_text, memory_text
 from callboard.core.monitoring.versions import versions_of
 from callboard.core.text.printable import count, span
 from callboard.reads.jobs import records_by_id
@@ -53,6 +54,9 @@ class NodeListRow(NamedTuple):
     actions: Sequence[Ask] = ()
     jobs: tuple[Run, ...] = ()
     gone: bool = False
+    cpu: str = ""
+    cores: str = ""
+    memory: str = ""
 
 
 def page(context: PageContext) -> dict[str, Any]:
@@ -72,11 +76,19 @@ def page(context: PageContext) -> dict[str, Any]:
             *(_gone(context, name, lost) for name in sorted({*snapshot.history.nodes, *lost} - live))]
     nodes = f"{count(len(live), 'node')} with {count(status.slots, 'slot')}"
     leads = f"{status.leader} leads" if status.leader else "nobody leads"
-    held = sum(pool.held for node in status.nodes for pool in node.pools)
-    jobs = "1 job is" if held == 1 else f"{held:,} jobs are"
     return {"sentence": f"{nodes}; {leads}." if live else "No node runs.",
-            "under": f"{jobs} running or assigned to a node.",
+            "under": _subheading(status.nodes),
+            "lacks_usage": any(node.reachable and node.usage is None for node in status.nodes),
             "rows": sorted(rows, key=lambda row: row.name)}
+
+
+def _subheading(nodes: Sequence[NodeView]) -> str:
+    """Describe the running jobs, and the others that nodes hold."""
+    busy = sum(node.busy or 0 for node in nodes)
+    others = sum(pool.held for node in nodes for pool in node.pools) - busy
+    running = f"{busy:,} jobs are running" if busy > 1 else f"{busy or 'No'} job is running"
+    assigned = f"; {others:,}{' more' * (busy > 0)} {'is' if others == 1 else 'are'} assigned" if others > 0 else ""
+    return f"{running}{assigned}."
 
 
 def _versions(context: PageContext) -> dict[str, str]:
@@ -100,7 +112,7 @@ def _losses(context: PageContext) -> dict[str, str]:
 def _row(context: PageContext, node: NodeView, jobs: Sequence[RunningView], records: Mapping[str, JobRecord],
          apps: Mapping[str, str]) -> NodeListRow:
     snapshot = context.now
-    held = min(node.slots, sum(pool.held for pool in node.pools))
+    busy = "-" if node.busy is None else f"{node.busy:,} of {max(node.busy, node.slots):,}"
     pools = " ".join(f"{','.join(pool.queues)}:{pool.slots}" for pool in node.pools)
     words = [pools or "no pools", f"up {snapshot.age(node.started_ms)}", node.version]
     if node.node in apps:
@@ -117,9 +129,11 @@ def _row(context: PageContext, node: NodeView, jobs: Sequence[RunningView], reco
                                             ("runs one job alone", node.isolating), ("not ready", bool(unready)),
                                             *{one.state: True for one in outliers}.items()) if true)
     return NodeListRow(
-        node.node, tag, "; ".join(words), f"{held:,} of {node.slots:,}", _area(context, node.node, node.slots),
+        node.node, tag, "; ".join(words), busy, _area(context, node.node, node.slots),
         buttons(context, ["undrain" if node.draining else "drain"], {"node": node.node}),
-        tuple(_run(context, job, records[job.id]) for job in jobs[:JOBS_MAX] if job.id in records))
+        tuple(_run(context, job, records[job.id]) for job in jobs[:JOBS_MAX] if job.id in records),
+        cpu=cpu_text(node.usage), memory=memory_text(node.usage),
+        cores="" if node.usage is None else f"{node.usage.cores:g} core{'s' * (node.usage.cores != 1)}")
 
 
 def _area(context: PageContext, node: str, slots: int) -> Markup:

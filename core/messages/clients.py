@@ -9,6 +9,7 @@ import msgspec
 from callboard.core.execution.readiness import Readiness
 from callboard.core.messages.base import Message, message
 from callboard.core.messages.commands import ADMIN_COMMANDS, AdoptCluster
+from callboard.core.monitoring.node_usage import NodeUsage
 from callboard.core.records import NewJob, PoolReport
 
 
@@ -48,6 +49,7 @@ class NodeStatus(Message, frozen=True):
         running: Up to 1,000 running jobs, as (job id, name, queue, worker process id, seconds so far).
         scraped: A monitoring system reads its metrics.
         unready: The pools whose worker processes fail to start, or are slow to, by name.
+        usage: Its recent CPU and memory. None on macOS and Windows, and until its first reading.
     """
 
     node: str
@@ -62,6 +64,7 @@ class NodeStatus(Message, frozen=True):
     version: str = ""
     scraped: bool = False
     unready: dict[str, Readiness] = msgspec.field(default_factory=dict[str, Readiness])
+    usage: NodeUsage | None = None
 
 
 @message(89)

@@ -389,7 +389,7 @@ def test_bad_children_are_one_cause_whose_buttons_retry_the_topmost_parents(days
     for page in (days.page("job", id=f"{pages}~jobs~1"), days.page("workflow", id=pages)):
         assert re.findall(">(Retry[^<]*)</button>", page) == ["Retry parent shown.folder"]
     assert heading(days.page("failures")) == "12 jobs failed permanently, for 1 reason."
-    assert "6 of them are parent jobs and workflows" in days.page("failures")
+    assert "6 more are parent jobs and workflows" in days.page("failures")
     (cause,) = causes(days)
     BAD_PAGES.clear()
     days.board.give("retry-one", cause=cause)

@@ -19,10 +19,10 @@ from callboard.core.codec import SEALED
 from callboard.core.kv.values import ByIds, Change, Move
 from callboard.core.lifecycle import Event
 from callboard.core.limits.stored_stops import order_stop
-from callboard.core.messages import MinuteDue, StopKey
+from callboard.core.messages import MinuteDue, NodeStatus, StopKey
 from callboard.core.monitoring import stored_causes as causes
-from callboard.core.monitoring.minutes import leaders_minute
-from callboard.core.records import KeyLimit, NewJob
+from callboard.core.monitoring.minutes import Tally, leaders_minute
+from callboard.core.records import JobState, KeyLimit, NewJob, OutcomeKind
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.payload_keys import PayloadKeys
 from callboard.core.workflows.progress import pack_body
@@ -111,6 +111,29 @@ def test_a_queue_says_by_how_much_it_grows_or_when_it_is_empty(board, node, caps
         "500 jobs wait in charges for stripe; it grows by 33 a minute.")
     assert [(one.grows, one.empty_in_s) for one in board.client.status().queues] == [(33, None), (0, 900)]
     assert all("grows by 33 a minute" in text for text in in_terminals(board, capsys))
+
+
+def test_a_queue_shows_the_jobs_that_finished_in_its_last_minute(board, node):
+    node.push("emails", 54)
+    tally = Tally()
+    tally.add("emails", OutcomeKind.COMPLETED, 58)
+    tally.add("emails", OutcomeKind.FAILED, 2)
+    node.store.record_minute("pool", 60_000 + node.store.store_now_ms() % 60_000, tally.report("n", "emails", 2, 60.0))
+    assert "Finished in the last full minute 60 " in read(board.page("queue", name="emails"))
+
+
+def test_jobs_that_wait_on_a_node_keep_no_slot_busy(board, node, monkeypatch):
+    node.push("emails", 2)
+    node.take("emails", 2)
+    (view,) = node.store.sessions()
+    assert re.search(r"does not answer CPU -; memory - - - -", read(board.page("nodes")))
+    job = node.store.jobs(JobState.RUNNING, None, 1)[0]
+    of_1_2_0 = NodeStatus(view.info.node, view.info.boot_id, 1, leading=True, epoch=1, session=1, actors={}, pools=(),
+                          running=((job.id, job.name, "emails", 2, 0.5),))
+    monkeypatch.setattr(type(board.client), "_ask_each", lambda *_: {view.info.boot_id: of_1_2_0})
+    page = fresh(board, "nodes")
+    assert ("1 of 4 - -" in read(page), "1 job is running; 1 more is assigned." in page) == (True, True)
+    assert "CPU and memory come from nodes on Linux" in page
 
 
 def test_no_more_run_than_there_are_slots(board, node):
