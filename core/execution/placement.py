@@ -2,7 +2,7 @@
 
 Jobs are placed in order. Each goes to a free slot, or else to the process that is expected to have one first, if that
 is within about 20 ms. So a batch never starves behind a long job. A `careful` job needs a free slot, and nothing queues
-behind it in that process. A job that previously lost a node or a neighbour gets an empty process to itself.
+behind it in that process. A job with two losses gets an empty process to itself; see also `lost_jobs.py`.
 
 If the first job can't be placed, the others wait too. Either no process has capacity for them, or they would starve a
 job that needs an empty worker process.

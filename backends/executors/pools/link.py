@@ -13,10 +13,11 @@ from callboard.backends.executors.pools.process_work import ProcessWork
 from callboard.backends.executors.shared_memory import CELL_READS, CHECK, LEASE, RING, SharedState
 from callboard.backends.executors.usage import UsageWatch
 from callboard.backends.executors.worker_process.raw_output import RawOutput
+from callboard.core.execution.lost_jobs import Extra
 from callboard.core.execution.prefetch import HELD_MAX
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from callboard.backends.executors.hosts.io_loop import IoLoop, Timer
     from callboard.backends.executors.shared_memory import Barrier, ProcessFiles
@@ -101,6 +102,7 @@ class ProcessLink:
     Attributes:
         pid: 0 until it is forked.
         ready: It has reported that it is ready.
+        is_extra: It runs only lost jobs, beside the process that the pool's other jobs share.
         draining: It gets no more jobs, and exits once it is empty.
         ending: It was asked to exit.
         standby_for: The worker process that it replaces. It gets no jobs until that one is empty.
@@ -117,6 +119,7 @@ class ProcessLink:
         self.pidfd = -1
         self.start = ProcessStart()
         self.ready = False
+        self.is_extra = False
         self.draining = False
         self.ending = False
         self.exiting = False
@@ -170,10 +173,16 @@ class ProcessLink:
 
     @property
     def accepts_jobs(self) -> bool:
-        """Return True if it may be given jobs."""
+        """Return True if it may be given any job."""
         closed = self.draining or self.work.alone or self.dead or self.killed_for or self.standby_for is not None
-        return self.ready and not closed and self.work.unskipped < _UNSKIPPED_MAX
+        return self.ready and not (closed or self.is_extra) and self.work.unskipped < _UNSKIPPED_MAX
 
     def set_lease(self, deadline_ns: int) -> None:
         """See Executor.set_lease."""
         self.memory.words[LEASE] = deadline_ns
+
+
+def extras_among(links: Iterable[ProcessLink]) -> dict[ProcessLink, Extra]:
+    """Return the extra processes that are starting or accept jobs, each with its state."""
+    return {link: Extra(link.ready, link.work.taken, link.work.alone) for link in links
+            if link.is_extra and not (link.draining or link.killed_for)}

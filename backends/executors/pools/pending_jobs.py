@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from callboard.core.execution.placement import UNKNOWN, Need
 from callboard.core.execution.prefetch import HELD_MAX
+from callboard.core.lifecycle import isolated
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -88,11 +89,26 @@ class PendingJobs:
         """Return True if a job may be placed. While one suspect is being tried, no other may be."""
         return bool(self._plain or (self._suspects and not suspect))
 
-    def groups(self, expected: Callable[[str], float | None], *, suspect: bool) -> Iterator[tuple[float, Need, int]]:
-        """Yield groups of placeable jobs in order. `placement.place` consumes only as many as it needs."""
+    @property
+    def next_losses(self) -> int:
+        """The losses of the next suspect, or 0 if there is none."""
+        return self._suspects[0].job.losses if self._suspects else 0
+
+    def losses(self) -> list[int]:
+        """Return the losses of each lost job, in order."""
+        return [job.losses for job, _ in self._suspects if job.losses]
+
+    def groups(
+        self, expected: Callable[[str], float | None], *, suspect: bool, has_extra: bool,
+    ) -> Iterator[tuple[float, Need, int]]:
+        """Yield groups of placeable jobs in order. `placement.place` consumes only as many as it needs.
+
+        With `has_extra`, the next suspect runs in an extra process, and needs only a slot of the pool's own.
+        """
         if self._suspects and not suspect:
             job = self._suspects[0].job
-            yield expected(job.name) or UNKNOWN, Need.PROCESS if job.losses else Need.SLOT, 1
+            need = Need.PROCESS if isolated(job.losses) and not has_extra else Need.SLOT
+            yield expected(job.name) or UNKNOWN, need, 1
         name, jobs, most = "", 0, 2  # group assignments of one name, doubling the group's size while they fit
         for job, bodies in self._plain:
             if jobs and (jobs >= most or job.name != name or job.at_most_once):

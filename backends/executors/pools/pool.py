@@ -64,6 +64,8 @@ class ProcessPool:
             else:
                 self.jobs.accept(ranges)
                 self._context.place()
+                if self.jobs.extras_allowed and self.jobs.losses():
+                    self.host.io_loop.call(self.processes.tend)
             has_outcomes = self.jobs.completed or self.jobs.others
         if has_outcomes:
             self.host.io_loop.call(self._context.deliver)

@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
+from callboard.backends.executors.pools.link import extras_among
 from callboard.backends.executors.pools.pending_jobs import PendingJobs
 from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.error_record import RECORD_MAX_BYTES, error_record
 from callboard.core.errors import CodecError
 from callboard.core.execution.crash_report import crash_traceback
+from callboard.core.execution.lost_jobs import NoExtra, extra_for
 from callboard.core.execution.placement import UNKNOWN, place
 from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.process_death import death_outcomes, may_be_a_stop
@@ -47,6 +49,7 @@ class PoolJobs:
 
     Attributes:
         holding: No more jobs start.
+        extras_allowed: The most extra processes for lost jobs; 0 if none can be forked.
         completed, others: Outcomes to deliver.
         reserved: `careful` jobs with a reserved slot, to be reported. While a suspect starts, others are withheld.
         unsettled: Deaths that count as the jobs' fault unless the node turns out to be stopping (`settle`, `hold`).
@@ -56,6 +59,7 @@ class PoolJobs:
         """Start empty. `timeout_s` is the default time limit."""
         self.timeout_s = timeout_s
         self.holding = False
+        self.extras_allowed = 0
         self.completed: list[TokenRange] = []
         self.others: list[RunEnd] = []
         self.reserved: list[Token] = []
@@ -115,19 +119,27 @@ class PoolJobs:
             kept = {token for link in links for token in link.work.kept}
             self.reserved += [token for token in self._withheld if token in kept]
             self._withheld.clear()
-        open_links = [link for link in links if link.accepts_jobs] if self._pending.ready(suspect=suspect) else []
+        extra = NoExtra.UNAVAILABLE if suspect else self._extra_for_next(links)
+        suspects_wait = suspect or extra is NoExtra.STARTING
+        open_links = [link for link in links if link.accepts_jobs] if self._pending.ready(suspect=suspects_wait) else []
         if not open_links:
             return []
         batches: dict[int, list[Waiting]] = {}
         expected = self.expectations.of
         loads = [link.work.load() for link in open_links]
-        for position, jobs in place(self._pending.groups(expected, suspect=suspect), loads):
-            ranges = self._pending.take(jobs, suspect=suspect)
+        groups = self._pending.groups(expected, suspect=suspects_wait, has_extra=not isinstance(extra, NoExtra))
+        for position, jobs in place(groups, loads):
+            ranges = self._pending.take(jobs, suspect=suspect or suspects_wait)
             job = ranges[0].job
             expected_s = expected(job.name) or UNKNOWN
             waiting = [(assigned, expected_s, assigned.job.timeout_s or self.timeout_s) for assigned in ranges]
             if job.careful:
-                open_links[position].work.keep(waiting[0])
+                link = open_links[position]
+                if job.suspect and not isinstance(extra, NoExtra):
+                    link.work.resize(link.work.slots - 1)
+                    link = extra
+                    link.work.resize(link.work.taken + 1)
+                link.work.keep(waiting[0])
                 suspect = suspect or job.suspect
                 (self._withheld if suspect and not job.suspect else self.reserved).append(job.token)
             else:
@@ -135,6 +147,18 @@ class PoolJobs:
         for position, batch in batches.items():
             self._unfit(open_links[position].work.give(batch, self.timeout_s))
         return [(open_links[position], min(map(_LIMIT, batch))) for position, batch in batches.items()]
+
+    def _extra_for_next(self, links: Sequence[ProcessLink]) -> ProcessLink | NoExtra:
+        """Return the extra process for the next suspect, if that is a lost job."""
+        if not (losses := self._pending.next_losses):
+            return NoExtra.UNAVAILABLE
+        extras = extras_among(links)
+        found = extra_for(losses, list(extras.values()), self.extras_allowed)
+        return found if isinstance(found, NoExtra) else list(extras)[found]
+
+    def losses(self) -> list[int]:
+        """Return the losses of each pending lost job, in order."""
+        return self._pending.losses()
 
     def admit(
         self, tokens: Iterable[Token], refused: Iterable[Token], links: Iterable[ProcessLink],
@@ -279,13 +303,15 @@ class PoolJobs:
     def recall(self, links: Sequence[ProcessLink]) -> None:
         """Release the jobs that wait for a slot, whether pending or queued in a worker process.
 
-        While a suspect is tried, other suspects stay, as they wait for it and not for a slot.
+        Suspects stay if they wait only for another suspect to be tried, or for an extra process to start.
         """
         for link in links:
             if link.work.held > link.work.slots:
                 self.accept_again(link.work.take_back())
         suspect = any(link.work.kept.suspect for link in links)
-        self._not_started(self._pending.recall() if suspect else self._pending.clear())
+        has_slot = any(link.accepts_jobs and link.work.taken < link.work.slots for link in links)
+        stay = suspect or (has_slot and self._extra_for_next(links) is NoExtra.STARTING)
+        self._not_started(self._pending.recall() if stay else self._pending.clear())
 
     def withdraw(self, tokens: frozenset[Token], links: Iterable[ProcessLink]) -> None:
         """End those of these jobs as NOT_STARTED that wait; the others that wait keep their order."""

@@ -55,7 +55,7 @@ class ProcessStarts:
         elif host.kind == "process":
             ready = len({link.start.slot for link in working})
         else:
-            ready = slots if any(not link.draining for link in working) else 0
+            ready = slots if any(not (link.draining or link.is_extra) for link in working) else 0
         if self.ready.see(ready, slots, host.clock.boot_s()) and context.events is not None:
             host.io_loop.call(context.events.on_readiness)
 

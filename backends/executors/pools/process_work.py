@@ -13,6 +13,7 @@ from callboard.backends.executors.wire import BATCH_MAX_BYTES, ToProcess, frame
 from callboard.core.errors import QueueError
 from callboard.core.execution.placement import UNKNOWN, ProcessLoad
 from callboard.core.execution.process_death import SlotState
+from callboard.core.lifecycle import isolated
 from callboard.core.records import Token, TokenRange
 
 if TYPE_CHECKING:
@@ -76,6 +77,11 @@ class ProcessWork:
         self._slots_ever = max(self._slots_ever, slots)
         self._socket.write(frame(ToProcess.SLOTS, slots))
 
+    @property
+    def taken(self) -> int:
+        """The number of its jobs, including those for which it reserves a slot."""
+        return self.held + len(self.kept)
+
     def load(self) -> ProcessLoad:
         """Return the worker process's load, for placement."""
         slow = self.stalled or self._unknown or self.kept.running or self.kept
@@ -84,7 +90,7 @@ class ProcessWork:
     def keep(self, waiting: Waiting) -> None:
         """Keep a slot free for a careful job."""
         self.kept.keep(waiting)
-        self.alone = waiting[0].job.losses > 0
+        self.alone = isolated(waiting[0].job.losses)
 
     def unkeep(self, token: Token) -> AssignedRange:
         """Cancel a job's slot reservation, and return the job. Raises KeyError if it has none."""

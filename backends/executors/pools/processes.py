@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.backends.executors.options import MIB
+from callboard.backends.executors.pools.link import extras_among
 from callboard.backends.executors.pools.pool_jobs import how_it_ended
 from callboard.backends.executors.pools.process_memory import MemoryWatch
 from callboard.backends.executors.pools.process_starts import ProcessStarts
@@ -15,6 +16,7 @@ from callboard.backends.executors.worker_process.program_output import new_marke
 from callboard.backends.system import SOFT_SIGNAL, used_bytes
 from callboard.core.definitions.retry import backoff
 from callboard.core.errors import CodecError
+from callboard.core.execution.lost_jobs import extras_allowed, extras_missing
 from callboard.core.execution.runs import ChildEvent, EndKind
 from callboard.core.records import Backoff, Token
 
@@ -69,6 +71,7 @@ class WorkerProcesses:
         self._fork_after_s = 0.0
         self._retry: Timer | None = None
         self._refusal = ""
+        self._extra_failed = False
 
     @property
     def wanted(self) -> int:
@@ -88,6 +91,8 @@ class WorkerProcesses:
                 watch.tick(now_s)
             self.starts.check()
             self.starts.count(self.slots)
+            if self._single and (self._context.jobs.losses() or extras_among(self.links)):
+                self.tend()
 
     def tend(self) -> None:
         """Make, drain and end worker processes, so that there are as many as wanted."""
@@ -98,7 +103,7 @@ class WorkerProcesses:
             self._resize()
             active = [link for link in self.links if _active(link)]
             wanted = self.wanted
-            draining = [link for link in self.links if link.draining and not link.recycle]
+            draining = [link for link in self.links if link.draining and not (link.recycle or link.is_extra)]
             for link in draining[: max(wanted - len(active), 0)]:
                 if not (link.ending or link.given_up or link.killed_for):
                     link.draining = False
@@ -106,6 +111,8 @@ class WorkerProcesses:
             for link in sorted(active, key=_shrink_order)[: max(len(active) - wanted, 0)]:
                 link.draining = True
                 context.jobs.accept_again(link.work.take_back())
+            if self._single:
+                self._tend_extras()
             for link in list(self.links):
                 self._end_if_empty(link)
             self.starts.start_replacements()
@@ -115,11 +122,43 @@ class WorkerProcesses:
             context.lock.notify_all()
 
     def _resize(self) -> None:
+        """Give a shared process the pool's slots, except those that jobs in extra processes take."""
         if not self._single or self.slots == 0:
             return
+        slots = max(self.slots - sum(link.work.taken for link in self.links if link.is_extra), 0)
         for link in self.links:
-            if _active(link) and link.work.slots != self.slots:
-                link.work.resize(self.slots)
+            if _active(link) and link.ready and link.work.slots != slots:
+                link.work.resize(slots)
+
+    def _tend_extras(self) -> None:
+        """Fork and end the extra processes of lost jobs. After one has failed to start, those jobs get no more."""
+        jobs, host = self._context.jobs, self._context.host
+        for link in self.links:
+            link.draining = link.draining or (link.is_extra and link.recycle)
+        waiting, extras = jobs.losses(), extras_among(self.links)
+        self._extra_failed = self._extra_failed and bool(waiting)
+        jobs.extras_allowed = 0 if self._extra_failed or self.stopping else extras_allowed(self.slots)
+        missing = extras_missing(waiting, list(extras.values()), jobs.extras_allowed)
+        for link in sorted((link for link in extras if not link.work.taken), key=_shrink_order)[: max(-missing, 0)]:
+            link.draining = True
+        if missing > 0:
+            host.wake()
+        while missing > 0 and host.may_fork:
+            try:
+                link = host.new_link(self, 1)
+            except OSError as error:
+                self._no_extra(str(error))
+                return
+            link.is_extra, link.start.since_s = True, host.clock.boot_s()
+            self._fork(link)
+            missing -= 1
+
+    def _no_extra(self, refusal: str) -> None:
+        """Handle an extra process that did not start. The pool's own slots stay ready."""
+        self._extra_failed, self._context.jobs.extras_allowed = True, 0
+        if refusal:
+            self._context.log_event("child.refused", None, reason=refusal[:300])
+            self._context.host.io_loop.call(self._context.deliver)
 
     def _make(self, missing: int) -> None:
         now_s = self._context.host.clock.boot_s()
@@ -228,18 +267,26 @@ class WorkerProcesses:
             self.links.remove(link)
             self._memory.pop(link, None)
             link.close()
-            if refusal:
-                self._refused(refusal, link.standby_for)
-            else:
-                self._log_exit(link, status)
-                if not link.ready and (link.start.error or not (link.ending or link.killed_for)):
-                    self.starts.ready.failed(link.start.error or f"the last one {how_it_ended(status)}")
-            self._count_crash(link)
+            self._record_exit(link, status, refusal)
             for other in self.links:
                 if other.standby_for is link:
                     other.standby_for = None
             self.tend()
         context.deliver()
+
+    def _record_exit(self, link: ProcessLink, status: int | None, refusal: str) -> None:
+        has_failed = not link.ready and bool(link.start.error or not (link.ending or link.killed_for))
+        if not refusal:
+            self._log_exit(link, status)
+        if link.is_extra:
+            if refusal or has_failed or not (link.work.ended or link.ending or link.killed_for):
+                self._no_extra(refusal)
+            return
+        if refusal:
+            self._refused(refusal, link.standby_for)
+        elif has_failed:
+            self.starts.ready.failed(link.start.error or f"the last one {how_it_ended(status)}")
+        self._count_crash(link)
 
     def _settle_later(self) -> None:
         """Delay the outcomes of jobs that a node shutdown may have killed, until a shutdown would be known."""
@@ -366,6 +413,7 @@ class WorkerProcesses:
         if len(self.links) >= self.wanted and all(other.ready for other in self.links):
             self._refusal = ""
         self._take_over(link)
+        self._resize()
         self.starts.count(self.slots)
 
     def _take_over(self, link: ProcessLink) -> None:
@@ -456,6 +504,8 @@ class WorkerProcesses:
             if old or self._has_grown(link):
                 link.recycle = True
                 self._context.host.io_loop.call(self.tend)
+        if link.is_extra:
+            self._context.host.io_loop.call(self.tend)  # the pool's own process gets the slots back
         if link.draining:
             self._end_if_empty(link)
 
@@ -495,7 +545,8 @@ def _shrink_order(link: ProcessLink) -> tuple[bool, int, int]:
 def _active(link: ProcessLink) -> bool:
     """Return True if a worker process counts towards the wanted number."""
     old = link.standby_for
-    return not (link.draining or link.ending or link.killed_for or link.dead) and (old is None or old.draining)
+    is_out = link.draining or link.ending or link.killed_for or link.dead or link.is_extra
+    return not is_out and (old is None or old.draining)
 
 
 def _event_of(link: ProcessLink, rest: list[Any]) -> ChildEvent:

@@ -1,0 +1,75 @@
+"""Extra worker processes for lost jobs, in a pool whose other jobs share one process.
+
+A job that was lost with a process or a node may have killed it. It runs again in an extra process, so that it can't
+take the pool's other jobs with it, and its own death shows the cause. It still takes one of the pool's slots.
+
+Beyond EXTRA_MAX, lost jobs share the extra processes: waiting for one, they would fill the pool and stop it. A job
+whose next loss is its last never shares. A node has one such job at most.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.lifecycle import isolated
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+EXTRA_MAX: Final = 8
+"""The most extra processes of a pool, besides one for a job with two losses."""
+
+
+class Extra(NamedTuple):
+    """An extra process that is starting, or accepts jobs.
+
+    Attributes:
+        is_alone: Its job must not share it.
+    """
+
+    is_ready: bool
+    jobs: int = 0
+    is_alone: bool = False
+
+
+class NoExtra(Enum):
+    """The reason that a lost job gets no extra process now."""
+
+    STARTING = auto()  # one is starting, or is about to be forked
+    UNAVAILABLE = auto()  # the job runs in the pool's own process
+
+
+def extras_allowed(slots: int) -> int:
+    """Return the most extra processes for a pool with these slots. With one slot, its own process is as good."""
+    return min(slots, EXTRA_MAX) if slots > 1 else 0
+
+
+def extra_for(losses: int, extras: Sequence[Extra], allowed: int) -> int | NoExtra:
+    """Return the index of the extra process for a job with these losses. `allowed` is 0 if none can be forked."""
+    needs_own = isolated(losses)
+    empty = [index for index, extra in enumerate(extras) if extra.is_ready and not extra.jobs]
+    if empty and (needs_own or _busy(extras) < EXTRA_MAX):
+        return empty[0]
+    if not all(extra.is_ready for extra in extras) or (allowed and (needs_own or len(extras) < allowed)):
+        return NoExtra.STARTING
+    shared = [(extra.jobs, index) for index, extra in enumerate(extras) if extra.jobs and not extra.is_alone]
+    return min(shared)[1] if shared and not needs_own else NoExtra.UNAVAILABLE
+
+
+def extras_missing(waiting: Sequence[int], extras: Sequence[Extra], allowed: int) -> int:
+    """Return how many extra processes to fork, or if negative, how many of those without jobs to end.
+
+    Args:
+        waiting: The losses of each lost job that waits, in order.
+        extras: The extra processes.
+        allowed: The result of `extras_allowed`, or 0 if none can be forked.
+    """
+    busy = _busy(extras)
+    unused = len(extras) - busy
+    room = max(allowed - busy, int(any(map(isolated, waiting[:1])))) if allowed else unused
+    return min(len(waiting), room) - unused
+
+
+def _busy(extras: Sequence[Extra]) -> int:
+    return sum(extra.jobs > 0 for extra in extras)

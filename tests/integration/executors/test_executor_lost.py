@@ -1,0 +1,121 @@
+"""In a pool whose jobs share a process, lost jobs run in extra processes, and the pool goes on."""
+
+from __future__ import annotations
+
+import pytest
+from executor_kit import lasting_hosts, pids, running
+from kit import eventually
+
+from callboard.core.execution import lost_jobs
+from callboard.core.execution.runs import EndKind
+
+ONE_PROCESS = """
+import fcntl, pathlib, callboard, executor_app
+
+@callboard.on_child_start
+def claim():
+    global DEVICE
+    DEVICE = pathlib.Path(__file__).with_name("device").open("w")
+    fcntl.flock(DEVICE, fcntl.LOCK_EX | fcntl.LOCK_NB)
+"""
+SLOW_START = """
+import pathlib, callboard, executor_app
+
+@callboard.on_child_start
+def load_model():
+    executor_app.wait_for(pathlib.Path(__file__).with_name("model"))
+"""
+
+hosts = lasting_hosts(kill_grace_s=0.5, replace_grace_s=0.5)
+
+
+@pytest.fixture(params=["thread", "asyncio"])
+def kind(request):
+    return request.param
+
+
+@pytest.fixture
+def rig(hosts, kind):
+    with hosts.running(kind, slots=4) as made:
+        yield made
+
+
+def admit(rig, token):
+    rig.recorder.wait(lambda recorder: token in recorder.reserved, f"a slot for {token}")
+    rig.pool.admit([token])
+
+
+def start_blocked(rig, folder, *losses):
+    """Start a job for each number of losses, which runs until the file `go` exists. Return the tokens and pids."""
+    paths = [folder / f"started-{len(rig.submitted) + number}" for number in range(len(losses))]
+    tokens = [rig.start("gate", path=str(folder / "go"), started=str(path), losses=lost)
+              for path, lost in zip(paths, losses, strict=True)]
+    for token, lost in zip(tokens, losses, strict=True):
+        if lost:
+            admit(rig, token)
+    return tokens, [eventually(lambda path=path: pids(path), 20, "it runs")[0] for path in paths]
+
+
+def test_lost_jobs_run_side_by_side_with_other_jobs_and_their_processes_then_end(rig, tmp_path):
+    lost, extras = start_blocked(rig, tmp_path, 1, 1, 2)
+    plain, shared = start_blocked(rig, tmp_path, 0)
+    assert len({*extras, *shared}) == 4
+    (tmp_path / "go").touch()
+    assert rig.kinds(lost + plain) == [EndKind.COMPLETED] * 4
+    eventually(lambda: [link.work.slots for link in rig.pool.processes.links] == [4], 20, "one process has all slots")
+
+
+def test_lost_job_that_kills_its_process_takes_no_other_with_it(rig, tmp_path):
+    tokens, _ = start_blocked(rig, tmp_path, 0, 1)
+    killer = rig.start("kills_itself", losses=1)
+    admit(rig, killer)
+    assert rig.end(killer).kind is EndKind.CHILD_DIED
+    (tmp_path / "go").touch()
+    assert rig.kinds(tokens) == [EndKind.COMPLETED] * 2
+
+
+def test_jobs_in_extra_processes_take_slots_of_the_pool(rig, tmp_path):
+    tokens, _ = start_blocked(rig, tmp_path, 1, 1)
+    more, _ = start_blocked(rig, tmp_path, 0, 0)
+    waiting = [rig.start("nothing"), rig.start("nothing", losses=1)]
+    eventually(lambda: sum(link.ready for link in rig.pool.processes.links) == 4, 20, "the last has a process")
+    eventually(lambda: not any(link.work.kept.suspect for link in rig.pool.processes.links), 20, "none is on trial")
+    rig.pool.recall()
+    assert rig.kinds(waiting) == [EndKind.NOT_STARTED] * 2
+    (tmp_path / "go").touch()
+    assert rig.kinds(tokens + more) == [EndKind.COMPLETED] * 4
+
+
+def test_beyond_the_bound_only_a_job_with_two_losses_gets_another_process(rig, tmp_path, monkeypatch):
+    monkeypatch.setattr(lost_jobs, "EXTRA_MAX", 1)
+    tokens, (first, second, last) = start_blocked(rig, tmp_path, 1, 1, 2)
+    assert first == second != last
+    assert len(rig.pool.processes.links) == 3
+    (tmp_path / "go").touch()
+    assert rig.kinds(tokens) == [EndKind.COMPLETED] * 3
+
+
+def test_pool_goes_on_while_an_extra_process_starts(kind, tmp_path):
+    (tmp_path / "app.py").write_text(SLOW_START)
+    (tmp_path / "model").touch()
+    with running(kind, 2, app=(str(tmp_path / "app.py"),)) as rig:
+        rig.run("nothing")
+        (tmp_path / "model").unlink()
+        lost = rig.start("nothing", losses=1)
+        assert rig.run("nothing").kind is EndKind.COMPLETED
+        assert not rig.recorder.reserved
+        (tmp_path / "model").touch()
+        admit(rig, lost)
+        assert rig.end(lost).kind is EndKind.COMPLETED
+
+
+def test_lost_job_shares_the_pools_process_if_no_other_can_start(kind, tmp_path):
+    (tmp_path / "app.py").write_text(ONE_PROCESS)
+    with running(kind, 3, app=(str(tmp_path / "app.py"),)) as rig:
+        rig.run("nothing")
+        tokens, processes = start_blocked(rig, tmp_path, 1, 0)
+        assert processes[0] == processes[1]
+        assert rig.recorder.of("child.hook_failed")
+        assert rig.pool.readiness().ready == 3
+        (tmp_path / "go").touch()
+        assert rig.kinds(tokens) == [EndKind.COMPLETED] * 2
