@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from datetime import datetime
 from pathlib import Path
 
@@ -60,8 +60,8 @@ def play(plan, store, executor, folder, deadline_s):
         server = None if store == "sqlite" else stack.enter_context(getattr(servers, store)())
         url = server.url if server else f"sqlite:///{folder}/jobs.db"
         _set_environment(url, executor)
+        queue = stack.enter_context(closing(callboard.connect(url)))  # also the client's connections
         client = stack.enter_context(callboard.Client(url))
-        queue = stack.enter_context(callboard.connect(url))
         nodes = _Nodes(executor, folder)
         stack.callback(nodes.close)
         return _Player(plan, client, queue, nodes, executor, folder).play(deadline_s)

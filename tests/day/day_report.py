@@ -37,9 +37,8 @@ def write_runs(runs, path):
 def _waits_s(runs):
     waits_s = defaultdict(list)
     for run in runs:
-        if run.start_s < NEVER:
-            suffix = ", lost" if run.repeats == "lost" else ", resumed" if run.part else ""
-            waits_s[run.job.group + suffix].append(run.wait_s)
+        suffix = ", lost" if run.repeats == "lost" else ", resumed" if run.part else ""
+        waits_s[run.job.group + suffix] += [run.wait_s] if run.start_s < NEVER else []
     return waits_s
 
 
