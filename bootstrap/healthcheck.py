@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final, Self, cast
 from callboard.core.checks import seconds
 from callboard.core.errors import InvalidArgument, QueueError
 from callboard.core.leader.unroutable import unknown
-from callboard.core.monitoring.health import DEFAULT_THRESHOLDS, Alert, Thresholds, alerts, stats_of
+from callboard.core.monitoring.health import DEFAULT_THRESHOLDS, Alert, Thresholds, alerts, stats_of, wait_alerts
 from callboard.core.monitoring.store_health import read_health
-from callboard.core.monitoring.waits import without_sleepers
+from callboard.core.monitoring.waits import longest_wait_s, without_sleepers
 from callboard.core.scheduling.opening_hours import excused_of, openings
 from callboard.queue import Queue
 
@@ -86,6 +86,9 @@ class HealthChecker:
         for name, queue in self._queues.items():
             try:
                 found += [(name, alert) for alert in (*_alerts(queue, self._thresholds), *_unknown(queue))]
+                if self._thresholds.wait_s is not None:
+                    waited_s = longest_wait_s(queue.store, queue.only)
+                    found += [(name, alert) for alert in wait_alerts(waited_s, self._thresholds)]
                 if queue.store not in stores:  # a store's alerts come once, with its first queue
                     stores.append(queue.store)
                     found += [(name, Alert(one.kind, one.value, one.threshold, "warning", one.text))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
@@ -14,9 +15,11 @@ from callboard.core.monitoring.health import judge, stats_of, unserved
 from callboard.core.monitoring.overview import BEHIND_MS, Situation, Total, is_failing, summary
 from callboard.core.monitoring.store_health import StoreWarning, read_health
 from callboard.core.monitoring.waiting import Stopped, Waits, earliest
+from callboard.core.monitoring.waits import read_unstarted
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import WaitingCount
 from callboard.core.scheduling.opening_hours import Opening, excused_of
+from callboard.core.text.printable import elapsed
 from callboard.reads.approvals import count_approvals
 from callboard.reads.backlogs import Backlog, read_backlogs, recent_history
 from callboard.reads.sleepers import count_sleepers
@@ -132,9 +135,11 @@ class QueueView:
             throughput. None if unknown, or if none wait.
         ordered: Slot overrides set by `scale`, by node name, with "*" for all other nodes. They last until removed.
         hours: Its opening hours and whether it is closed, or None if it has none.
-        waits: The number of jobs that wait for a slot, a limit or other steps, and since when.
+        waits: The number of jobs that wait for a slot, a limit, a worker process on a node, or other steps, and
+            since when.
         stopped: Keys that its jobs wait for and that admit no jobs.
         grows: The backlog's recent growth in jobs per minute. 0 if it did not grow, or if unknown.
+        idle_slots: Those of `slots` that run no job, on nodes that are not draining.
     """
 
     queue: str
@@ -156,6 +161,7 @@ class QueueView:
     waits: Waits = field(default_factory=Waits)
     stopped: tuple[Stopped, ...] = ()
     grows: int = 0
+    idle_slots: int = 0
 
     @property
     def closed(self) -> bool:
@@ -173,6 +179,13 @@ class QueueView:
         kinds = (self.waits.step, "other steps"), (self.waits.limit, self.waits.limits)
         return tuple(f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}"
                      for wait, what in kinds if wait.jobs)
+
+    @property
+    def slots_verdict(self) -> str:
+        """A clause that says whether more slots would shorten the waits. Empty if it has none."""
+        if self.idle_slots:
+            return f"{self.idle_slots:,} {'slot is' if self.idle_slots == 1 else 'slots are'} idle, so more won't help"
+        return "no slot is idle" if self.slots else ""
 
     @property
     def busy(self) -> str:
@@ -210,7 +223,8 @@ class Status:
         leader: The leader's name, or None between two terms.
         epoch: The store's number for the leader's term. It only grows.
         health: "healthy", "warning" or "critical", by the number of failed jobs. Also "warning" if no live node can run
-            some jobs, jobs wait behind an isolated job, live nodes have no leader, or opening hours can't be read.
+            some jobs, jobs wait behind an isolated job, live nodes have no leader, opening hours can't be read, or
+            a node has held a job for a minute without starting it while slots are idle.
         slots: The total slots of all live nodes.
         paused: The names of paused queues.
         jobs: Job counts of all queues together.
@@ -276,7 +290,7 @@ def status_of(  # noqa: PLR0913 - one for each read
     waiting_in = {one.queue: one for one in waiting}
     unknown = tuple(_unknown(group, unroutable, sessions) for group in unroutable.groups)
     leader = next((node.node for node in nodes if node.leader), None)
-    unready = _unready(replies, counts)
+    unready, idle_slots = _unready(replies, counts), _idle_slots(nodes, replies)
     return Status(
         store=store,
         leader=leader,
@@ -291,7 +305,7 @@ def status_of(  # noqa: PLR0913 - one for each read
         jobs=stats,
         nodes=nodes,
         queues=tuple(_with_waiting(_queue(name, by_queue.get(name), nodes, prefetched, replies),
-                                   waiting_in.get(name), hours.get(name))
+                                   waiting_in.get(name), hours.get(name), idle_slots[name])
                      for name in sorted({*by_queue, *served, *hours})),
         running=_running([row for row in running if row.id not in prefetched], replies),
         unserved=unserved_jobs,
@@ -324,7 +338,8 @@ def _prefetched(rows: Sequence[JobRecord], replies: Mapping[str, NodeStatus]) ->
     """Return the queue, by job id, of jobs that the store counts as running but their nodes have not started."""
     begun = {job[0] for status in replies.values() for job in status.running}
     fully_listed = {status.node for status in replies.values() if len(status.running) < RUNNING_MAX}
-    return {row.id: row.queue for row in rows if row.node in fully_listed and row.id not in begun}
+    return {row.id: row.queue for row in rows
+            if row.id not in begun and (row.node in fully_listed or row.started_ms is None)}
 
 
 def _unknown(group: UnroutableGroup, unroutable: UnroutableJobs, sessions: Sequence[SessionView]) -> UnknownView:
@@ -368,13 +383,19 @@ def with_warnings(status: Status, store: JobStore) -> Status:
                    health="warning" if warns and status.health == "healthy" else status.health)
 
 
-def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts], history: History | None) -> Status:
-    """Return the status with its summary, and each queue's backlog, trend and slots. Raises StoreUnavailable."""
+def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts], history: History | None,
+                  running: Sequence[JobRecord] = ()) -> Status:
+    """Return the status with its summary, and each queue's backlog, trend and slots. Raises StoreUnavailable.
+
+    `running` has the jobs that the store counts as running.
+    """
     now_ms = store.store_now_ms()
     history = (history or recent_history(store, now_ms)) if status.jobs.pending_jobs else None
     counted = [WaitingCount(one.queue, one.waiting, one.in_line) for one in status.queues if one.waiting or one.in_line]
     hours = {one.queue: one.hours for one in status.queues if one.hours}
-    backlogs, desired = read_backlogs(store, counts, counted, hours, history), store.desired()
+    begun = {job.id for job in status.running}  # a node knows of a start before the store does
+    unstarted = read_unstarted(store, counts, (row for row in running if row.id not in begun))
+    backlogs, desired = read_backlogs(store, counts, counted, hours, history, unstarted), store.desired()
 
     def with_backlog(queue: QueueView) -> QueueView:
         one = backlogs.get(queue.queue) or Backlog(Waits())
@@ -387,6 +408,8 @@ def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts]
     at_least = sum(one.timed for one in queues) >= WAITING_MAX
     sleeping = count_sleepers(store, at_least=at_least) if any(one.delayed for one in queues) else 0
     status = replace(status, queues=queues, approvals=count_approvals(store), sleeping=Total(sleeping, at_least))
+    if status.health == "healthy" and stuck_on_nodes(status, now_ms):
+        status = replace(status, health="warning")
     return replace(status, summary=summary(Situation(
         len(status.nodes), status.leader is not None, len(status.queues), sum(one.waits.jobs for one in status.queues),
         status.jobs.failed_jobs, history is not None and is_failing(history), sorted(blocked_queues(status)),
@@ -421,14 +444,23 @@ def queues_behind(status: Status, now_ms: int) -> list[QueueView]:
             and (one.stopped or now_ms - (one.waits.due_since_ms or now_ms) > BEHIND_MS)]
 
 
+def stuck_on_nodes(status: Status, now_ms: int) -> list[str]:
+    """Describe each queue with a job that a node has long held without starting it, though slots are idle."""
+    return [f"a job of queue {one.queue} has waited on a node for {elapsed(now_ms - since_ms)} while slots are idle; "
+            "`callboard events` may say why, and stopping that node hands it back"
+            for one in status.queues if one.idle_slots and not (one.paused or one.closed)
+            and (since_ms := one.waits.assigned_ms) is not None and now_ms - since_ms > BEHIND_MS]
+
+
 def long_step_since_ms(status: Status, now_ms: int) -> int | None:
     """Return since when the oldest job has waited for other steps; None if that is not long."""
     since_ms = earliest(one.waits.step.since_ms for one in status.queues)
     return since_ms if since_ms is not None and now_ms - since_ms > BEHIND_MS else None
 
 
-def _with_waiting(queue: QueueView, count: WaitingCount | None, hours: Opening | None) -> QueueView:
-    return replace(queue, waiting=count.others if count else 0, in_line=count.lines if count else 0, hours=hours)
+def _with_waiting(queue: QueueView, count: WaitingCount | None, hours: Opening | None, idle_slots: int) -> QueueView:
+    return replace(queue, waiting=count.others if count else 0, in_line=count.lines if count else 0, hours=hours,
+                   idle_slots=idle_slots)
 
 
 def _queue(name: str, counts: QueueCounts | None, nodes: Sequence[NodeView], prefetched: Mapping[str, str],
@@ -447,6 +479,18 @@ def _queue(name: str, counts: QueueCounts | None, nodes: Sequence[NodeView], pre
     return QueueView(
         counts.queue, counts.delayed, counts.ready, counts.assigned + counts.running - running, running, counts.failed,
         counts.completed, counts.cancelled, counts.paused, slots, counts.max_depth)
+
+
+def _idle_slots(nodes: Sequence[NodeView], replies: Mapping[str, NodeStatus]) -> Counter[str]:
+    """Count the idle slots that serve each queue. On a node that did not list its jobs, each held job is busy."""
+    listed = {status.node: Counter(job[2] for job in status.running) for status in replies.values()
+              if len(status.running) < RUNNING_MAX}
+    idle = Counter[str]()
+    for node in nodes:
+        for pool in () if node.draining else node.pools:
+            busy = listed[node.node][pool.name] if node.node in listed else pool.held
+            idle.update(dict.fromkeys(pool.queues, max(0, pool.slots - busy)))
+    return idle
 
 
 def _in_own_pools(queue: str, replies: Mapping[str, NodeStatus]) -> int:

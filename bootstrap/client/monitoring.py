@@ -69,7 +69,7 @@ class ClientMonitoring(ClientNodes):
         if found.nodes and found.leader is None:
             with suppress(QueueError):  # the cluster backend is unavailable, which the nodes report
                 found = replace(found, trouble=self.trouble())
-        return with_backlogs(with_warnings(found, store), store, counts, history)
+        return with_backlogs(with_warnings(found, store), store, counts, history, running)
 
     def living(self) -> tuple[SessionView, ...]:
         """Return the sessions of live nodes. If none answers and none leads, only those with a local process count."""

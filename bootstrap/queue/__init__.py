@@ -14,6 +14,7 @@ from callboard.core.monitoring.health import (
     Thresholds,
     judge,
     stats_of,
+    wait_alerts,
 )
 from callboard.failed import FailedList
 from callboard.queue.control import QueueControl
@@ -126,12 +127,16 @@ class Queue(QueueMessages, QueueControl, QueueResults, QueueViews):
         """Return the health (`healthy`, `warning` or `critical`), with the statistics that it is based on.
 
         Args:
-            thresholds: The job counts to judge by. Defaults to `Thresholds()`.
+            thresholds: The job counts and the wait to judge by. Defaults to `Thresholds()`.
         """
         from callboard.core.monitoring.store_health import read_health  # noqa: PLC0415 - producers don't need it
+        from callboard.core.monitoring.waits import longest_wait_s  # noqa: PLC0415 - likewise
 
+        thresholds = thresholds or DEFAULT_THRESHOLDS
         stats, warnings = self.stats(), tuple(read_health(self.store).warnings())
-        return QueueHealth(judge(stats, thresholds or DEFAULT_THRESHOLDS, stuck=bool(warnings)), stats, warnings)
+        waited_s = longest_wait_s(self.store, self.only) if stats.pending_jobs or stats.processing_jobs else 0.0
+        status = judge(stats, thresholds, stuck=bool(warnings or wait_alerts(waited_s, thresholds)))
+        return QueueHealth(status, stats, warnings, waited_s)
 
     def close(self) -> None:
         """Close the store's connections, also for other queues on it; `connect` makes new ones."""

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring.forecast import RECENT_MINUTES, growth, minutes_left, pace
 from callboard.core.monitoring.minutes import MINUTE_MS, History
-from callboard.core.monitoring.waiting import Stopped, Waits, within_hours
+from callboard.core.monitoring.waiting import Stopped, Waits, with_unstarted, within_hours
 from callboard.core.monitoring.waits import read_keys, read_waits
 
 if TYPE_CHECKING:
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from callboard.core.monitoring.forecast import Pace
     from callboard.core.ports import JobStore
-    from callboard.core.records import QueueCounts, WaitingCount
+    from callboard.core.records import JobRecord, QueueCounts, WaitingCount
     from callboard.core.scheduling.opening_hours import Opening
 
 
@@ -30,7 +30,8 @@ class Backlog(NamedTuple):
 
 
 def read_backlogs(store: JobStore, counts: Sequence[QueueCounts], counted: Sequence[WaitingCount],
-                  hours: Mapping[str, Opening], history: History | None = None) -> dict[str, Backlog]:
+                  hours: Mapping[str, Opening], history: History | None = None,
+                  unstarted: Iterable[JobRecord] = ()) -> dict[str, Backlog]:
     """Return the backlog of each queue that has waiting jobs. Raises StoreUnavailable.
 
     Args:
@@ -39,9 +40,10 @@ def read_backlogs(store: JobStore, counts: Sequence[QueueCounts], counted: Seque
         counted: The result of `store.waiting()`.
         hours: The opening hours of the queues that have them.
         history: The last minutes' statistics, if the caller has read them.
+        unstarted: The result of `read_unstarted`.
     """
     now_ms = store.store_now_ms()
-    found = within_hours(read_waits(store, counts, now_ms, counted), hours)
+    found = within_hours(with_unstarted(read_waits(store, counts, now_ms, counted), counts, unstarted, now_ms), hours)
     paces = _paces(store, [queue for queue, waits in found.items() if waits.due], now_ms, history)
     stopped = _stopped(store, {key for waits in found.values() for key in waits.keys})
     backlogs: dict[str, Backlog] = {}

@@ -13,8 +13,8 @@ from prometheus_client.registry import Collector
 from callboard.core.execution.meter import BUCKETS_S, OUTCOMES, SERIES_MAX, Histogram
 from callboard.core.leader.stored_outliers import read_outliers
 from callboard.core.monitoring.store_health import StoreHealth, WarningKind, read_health
-from callboard.core.monitoring.waiting import Waits, within_hours
-from callboard.core.monitoring.waits import read_waits
+from callboard.core.monitoring.waiting import Waits
+from callboard.core.monitoring.waits import all_waits
 from callboard.core.records import QueueCounts
 from callboard.core.scheduling.opening_hours import openings
 
@@ -124,19 +124,21 @@ def of_cluster(store: JobStore) -> Iterator[Metric]:
                 by_queue[share.queue] = by_queue.get(share.queue, 0) + (0 if view.draining else pool.report.slots)
     queues = {queue: QueueCounts(queue, 0, 0, 0, 0, 0, 0, 0, paused=False) for queue in by_queue}
     queues |= {one.queue: one for one in counts}
+    found = all_waits(store, counts, now_ms)
     jobs = GaugeMetricFamily("callboard_jobs", "Jobs by queue and state", labels=["queue", "state"])
     paused = GaugeMetricFamily("callboard_queue_paused", "1 while nothing of the queue is started", labels=["queue"])
     closed = GaugeMetricFamily("callboard_queue_closed", "1 outside the queue's opening hours", labels=["queue"])
     slots = GaugeMetricFamily("callboard_slots", "Slots of live nodes by queue; a pool's queues share them",
                               labels=["queue"])
     for queue, one in queues.items():
+        unstarted = found[queue].node.jobs if queue in found else 0
+        by_state = one._replace(assigned=unstarted, running=one.assigned + one.running - unstarted)
         for state in _STATES:
-            jobs.add_metric([queue, state], getattr(one, state))
+            jobs.add_metric([queue, state], getattr(by_state, state))
         paused.add_metric([queue], one.paused)
         closed.add_metric([queue], queue in hours and hours[queue].closed)
         slots.add_metric([queue], by_queue.get(queue, 0))
     yield from (jobs, paused, closed, slots)
-    found = within_hours(read_waits(store, counts, now_ms), hours)
     yield from _of_waits({queue: found.get(queue, Waits()) for queue in queues}, now_ms)
     yield GaugeMetricFamily("callboard_nodes", "Live nodes", value=len(sessions))
     ejected = GaugeMetricFamily("callboard_node_ejected", "1 while a node's pool is ejected, 0 while on probation",
@@ -171,15 +173,16 @@ def _of_waits(queues: Mapping[str, Waits], now_ms: int) -> Iterator[Metric]:
     def age_s(since_ms: int | None) -> float:
         return 0.0 if since_ms is None else max(0, now_ms - since_ms) / 1000
 
-    jobs = GaugeMetricFamily("callboard_jobs_waiting", "Jobs that wait for a slot, a limit or a step, not for a time",
+    jobs = GaugeMetricFamily("callboard_jobs_waiting", "Jobs that wait for a slot, a limit or a step, or on a node",
                              labels=["queue", "reason"])
     ages = GaugeMetricFamily("callboard_longest_wait_seconds", "The longest wait among these",
                              labels=["queue", "reason"])
-    late = GaugeMetricFamily("callboard_queue_wait_seconds", "The longest wait for a slot or a limit", labels=["queue"])
+    late = GaugeMetricFamily("callboard_queue_wait_seconds", "The longest wait of a due job that has not started",
+                             labels=["queue"])
     held = GaugeMetricFamily("callboard_queue_behind_failure", "1 while steps of a workflow wait for one that failed",
                              labels=["queue"])
     for queue, waits in queues.items():
-        for reason, wait in (("slot", waits.slot), ("limit", waits.limit), ("step", waits.step)):
+        for reason, wait in (("slot", waits.slot), ("limit", waits.limit), ("node", waits.node), ("step", waits.step)):
             jobs.add_metric([queue, reason], wait.jobs)
             ages.add_metric([queue, reason], age_s(wait.since_ms))
         late.add_metric([queue], age_s(waits.due_since_ms))

@@ -8,7 +8,7 @@ from markupsafe import Markup
 
 from callboard.core.monitoring.attention import most_telling
 from callboard.core.monitoring.waiting import earliest
-from callboard.status import blocked_queues, stuck_of
+from callboard.status import blocked_queues, stuck_of, stuck_on_nodes
 from callboard.web import charts
 from callboard.web.access import Role
 from callboard.web.activity import activity
@@ -79,6 +79,7 @@ def page(context: PageContext) -> dict[str, Any]:
     keyed = sum(one.in_line - one.waits.limit.jobs for one in snapshot.status.queues)
     return {"under": under(snapshot.status) + details(snapshot, lambda minutes: empty_at(context, minutes)),
             "asleep": f"state:{'waiting' if 2 * keyed > snapshot.status.sleeping.number else 'delayed'}",
+            "on_nodes": stuck_on_nodes(snapshot.status, snapshot.now_ms)[:WANTS_MAX],
             "rows": rows, "wants": [*_urgent(context), *_stuck_items(context)],
             "more": len(snapshot.status.queues) - len(queues), **activity(context)}
 

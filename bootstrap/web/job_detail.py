@@ -17,12 +17,13 @@ from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.messages import RetryFailed
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.forecast import ends_ms
+from callboard.core.monitoring.job_waits import is_unstarted, run_waits, waiting_since_ms
 from callboard.core.monitoring.previews import MASK, is_secret, preview
 from callboard.core.monitoring.search import typed
 from callboard.core.records import JobState, Token
 from callboard.core.scheduling.debounce import find_job
 from callboard.core.scheduling.replacements import with_key
-from callboard.core.storage.history import has_slept
+from callboard.core.storage.history import has_slept, may_have_run
 from callboard.core.storage.ids import flow_of, is_member
 from callboard.core.text.printable import span, truncated
 from callboard.reads.inboxes import read_inbox
@@ -122,6 +123,7 @@ class Run(NamedTuple):
     past: Markup
     next: str = ""
     guess: Markup = charts.lane([])
+    waited: str = ""
 
 
 class Scale(NamedTuple):
@@ -260,14 +262,21 @@ def _runs(context: PageContext, record: JobRecord, scale: Scale) -> list[Run]:
     """Return the past runs, followed by the current or next one."""
     found: list[Run] = []
     before_ms, number = record.pushed_ms, 0
+    waited = {one.token: "unknown" if one.waited_ms is None else span(one.waited_ms) for one in run_waits(record)}
+    so_far = context.now.age(waiting_since_ms(record, context.now.now_ms))
     for run in record.history:
         number += bool(run.assigned_ms)
-        found.append(_past_run(run, number, before_ms, scale))
+        own_wait = waited.get(run.token, "") if run.assigned_ms else ""  # an operator's retry repeats the token
+        found.append(_past_run(run, number, before_ms, scale)._replace(waited=own_wait))
         before_ms = run.ended_ms
-    if record.token is not None and all(run.token != record.token for run in record.history):
-        found.append(_last_run(context, record, number + 1, before_ms, scale))
+    if is_unstarted(record):
+        lane = charts.lane([charts.Stretch(scale.at(before_ms), 100, "waits")])
+        found.append(Run(f"{number + 1} on {record.node}", "waits on the node", "", lane, waited=so_far))
+    elif record.token is not None and all(run.token != record.token for run in record.history):
+        last = _last_run(context, record, number + 1, before_ms, scale)
+        found.append(last._replace(waited=waited.get(record.token, so_far)))
     elif record.finished_ms is None:
-        found.append(_next_run(context, record, number + 1, before_ms, scale))
+        found.append(_next_run(context, record, number + 1, before_ms, scale)._replace(waited=so_far))
     return found or [Run("None", "it waited until its end", "", charts.lane([charts.Stretch(0, 100, "waits")]))]
 
 
@@ -277,16 +286,22 @@ def _past_run(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:
         words, kind = "its node stopped; no attempt was used", "lost"
     elif run.error is not None:
         words = f"{words}: {read_error(run.error).kind}"
-    begun_ms = run.started_ms or run.taken_ms or run.ended_ms
+    begun_ms = run.started_ms or run.ended_ms
     ran = [charts.Stretch(scale.at(begun_ms), scale.at(run.ended_ms), kind)] if run.assigned_ms else []
     lane = charts.lane([charts.Stretch(scale.at(before_ms), scale.at(begun_ms), "waits"), *ran])
     name = f"{number} on {run.node}" if run.assigned_ms else "Again"
-    return Run(name, words, span(run.ended_ms - begun_ms) if run.assigned_ms else "", lane)
+    took = _took(run.started_ms, run.ended_ms) if run.assigned_ms and may_have_run([run]) else ""
+    return Run(name, words, took, lane)
+
+
+def _took(started_ms: int | None, until_ms: int) -> str:
+    """Format a run's duration. The start of a run of a few milliseconds is not stored."""
+    return "brief" if started_ms is None else span(max(0, until_ms - started_ms))
 
 
 def _last_run(context: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
     """Return the run that is in progress, or that completed the job."""
-    begun_ms = record.started_ms or record.taken_ms or record.assigned_ms or scale.end_ms
+    begun_ms = record.started_ms or scale.end_ms
     runs = record.state is JobState.RUNNING
     # After a sleep the fraction is the work of several runs, and says nothing about this one's pace.
     fraction = record.progress.fraction if record.progress and not has_slept(record.history) else None
@@ -294,8 +309,9 @@ def _last_run(context: PageContext, record: JobRecord, number: int, before_ms: i
     remark = record.progress.message if record.progress and record.progress.message else record.state.name.lower()
     stretches = [charts.Stretch(scale.at(before_ms), scale.at(begun_ms), "waits"),
                  charts.Stretch(scale.at(begun_ms), 100, "runs" if runs else "ran")]
+    has_run = record.started_ms is not None or record.state is JobState.COMPLETED
     return Run(
-        f"{number} on {record.node}", remark, span(max(0, scale.end_ms - begun_ms)), charts.lane(stretches),
+        f"{number} on {record.node}", remark, _took(record.started_ms, scale.end_ms) * has_run, charts.lane(stretches),
         "" if done_ms is None else f"done about {context.times.day(done_ms, scale.end_ms)}",
         charts.lane([charts.Stretch(0, AHEAD, "hope")] if done_ms is not None else []))
 
@@ -326,6 +342,8 @@ def _facts(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:
     facts = [("Pushed", f"{context.times.at(record.pushed_ms, '%a %d %b, %H:%M:%S')}"),
              ("Attempts", f"{view.attempts:,}{most}"), ("Lost runs", f"{view.losses:,}"),
              ("Priority", f"{view.priority}")]
+    if (runs := run_waits(record)) and (waited_ms := runs[-1].waited_ms) is not None:
+        facts.insert(1, ("Waited", span(waited_ms) + " before its last run" * (len(runs) > 1)))
     facts[:0] = [(name.capitalize(), text) for name, text in option_texts(record).items()
                  if name not in {"tags", "keys", "serial"}]  # these are links
     if view.progress is not None:

@@ -11,6 +11,7 @@ from callboard.core.error_record import read_error
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.leader.unroutable import is_unroutable
 from callboard.core.limits.wait_lists import key_of_list
+from callboard.core.monitoring.job_waits import is_unstarted
 from callboard.core.monitoring.search import Term, fits, terms_of, typed, words_of
 from callboard.core.monitoring.waits import key_waits
 from callboard.core.records import JobState
@@ -223,8 +224,9 @@ def _summary(context: PageContext, job: JobRecord) -> tuple[str, str]:
         return why, context.when(job.due_ms)
     if job.finished_ms is not None:
         return error if job.state is JobState.FAILED else job.node or "", context.when(job.finished_ms)
-    since_ms = (job.started_ms or job.taken_ms or context.now.now_ms) if job.state is JobState.RUNNING else job.due_ms
-    return job.node or "" if job.state is JobState.RUNNING else "", context.now.age(since_ms)
+    has_started = job.state is JobState.RUNNING and job.started_ms is not None
+    where = job.node or "" if has_started else f"waits on {job.node}" * is_unstarted(job)
+    return where, context.now.age(job.started_ms if has_started else job.due_ms)
 
 
 class SearchLink(NamedTuple):

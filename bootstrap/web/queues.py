@@ -188,7 +188,7 @@ def _sentence(context: PageContext, queue: QueueView, reason: Stuck | None, minu
         runs = f"; {count(queue.running, 'job')} run{'s' * (queue.running == 1)}"
         waits = f"In {queue.queue}, {' and '.join(queue.apart)}" if queue.apart else f"Nothing waits in {queue.queue}"
         return f"{waits}{runs if queue.running else ''}."
-    some = f", {queue.waits.limit.jobs:,} of them" if queue.ready else ""
+    some = f", {queue.waits.limit.jobs:,} of them" if due > queue.waits.limit.jobs else ""
     why = f"{some} for {queue.waits.limits}" if queue.waits.keys else ""
     trend = describe_stop(context.now, queue, lambda minutes: empty_at(context, minutes)) or (
         f"it grows by {queue.grows:,} a minute" if queue.grows else
@@ -209,10 +209,12 @@ def _held(context: PageContext, queue: QueueView) -> list[Held]:
     flows = [("one that failed", to.flow(waits.failed_flow))] if waits.failed_flow else [
         ("of workflows", to.page("workflows"))]
     kinds: tuple[tuple[Wait, str, list[tuple[str, str]]], ...] = (
+        (waits.node, "a worker process, on a node", []),
         (waits.slot, "a slot", []), (waits.limit, "the limit of" if keys else "their turn", keys),
         (waits.step, "other steps, some for" if waits.failed_flow else "other steps", flows))
     return [Held(f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}",
-                 context.now.age(wait.since_ms), links) for wait, what, links in kinds if wait.jobs and queue.apart]
+                 context.now.age(wait.since_ms), links) for wait, what, links in kinds
+            if wait.jobs and waits.jobs > waits.slot.jobs]
 
 
 def _subheading(context: PageContext, line: QueueLine, pools: Sequence[tuple[str, PoolStatus]]) -> str:
@@ -281,7 +283,7 @@ def _choices(context: PageContext, queue: QueueView, rates: Pace | None, slots: 
             "falls behind" if rates and queue.waits.due and rates.ended and not queue.closed else "")
         if not number:
             text = "nothing starts"
-        elif queue.waits.keys and not queue.ready and number != now:  # slots are not the bottleneck
+        elif queue.waits.limit.jobs and queue.idle_slots and not queue.ready and number != now:
             text = "no quicker" if number > now else ""
         found.append(Choice(number, text, number == now))
     return found

@@ -124,20 +124,24 @@ def _longest_backlog(snapshot: Snapshot, at: Callable[[float | None], str]) -> s
         return ""
     ends = at(empties(snapshot, queue))
     until = f" until {ends}" if ends else f", and {queue.grows:,} more each minute" if queue.grows else ""
-    return f" {queue.queue} is {count(queue.waits.due, 'job')} behind{until}."
+    verdict = f"; {queue.slots_verdict}" if queue.slots_verdict else ""
+    return f" {queue.queue} is {count(queue.waits.due, 'job')} behind{until}{verdict}."
 
 
 def _other_waits(snapshot: Snapshot, at: Callable[[float], str]) -> str:
     """Describe the jobs that wait for limit keys or for other steps."""
     queues = snapshot.status.queues
-    keyed = sorted((one for one in queues if one.waits.keys), key=lambda one: -one.waits.limit.jobs)
+    keyed = sorted((one for one in queues if one.waits.keys or one.waits.serial or one.waits.tenants),
+                   key=lambda one: -one.waits.limit.jobs)
     keys = tuple(dict.fromkeys(key for one in keyed for key in one.waits.keys))
+    limits = Waits(keys=keys, serial=any(one.waits.serial for one in keyed),
+                   tenants=any(one.waits.tenants for one in keyed)).limits
     stop = next(filter(None, (describe_stop(snapshot, one, at) for one in keyed)), "")
     failed = ", some for one that failed" * any(one.waits.failed_flow for one in queues)
     age = snapshot.age(long_step_since_ms(snapshot.status, snapshot.now_ms))
     longest = f"; the longest has waited {age}" if age else ""
     text = ""
-    for waits, what in (([one.waits.limit for one in keyed], Waits(keys=keys).limits + (f"; {stop}" if stop else "")),
+    for waits, what in (([one.waits.limit for one in keyed], limits + (f"; {stop}" if stop else "")),
                         ([one.waits.step for one in queues], f"other steps{failed}{longest}")):
         if jobs := sum(one.jobs for one in waits):
             text += f" {jobs_wait(jobs, at_least=any(one.at_least for one in waits))} for {what}."

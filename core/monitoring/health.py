@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, Literal
 
 from callboard.core.errors import InvalidArgument
@@ -40,14 +40,17 @@ class QueueHealth:
     """A queue's health, and the counts on which it is based.
 
     Attributes:
-        status: "healthy", "warning" or "critical". It depends on the number of failed jobs, not on the backlog.
+        status: "healthy", "warning" or "critical". It depends on the number of failed jobs, and on waits only if
+            `Thresholds.wait_s` is set.
         stats: The queue's job counts.
         warnings: Problems of the store, each with `kind` and `text`. They make the status at least "warning".
+        longest_wait_s: How long the oldest due job has waited to start: for a slot, for a limit, or on a node.
     """
 
     status: Status
     stats: QueueStats
     warnings: tuple[StoreWarning, ...] = ()
+    longest_wait_s: float = field(default=0.0, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +62,8 @@ class Thresholds:
         failed_critical: Failed jobs above which the status is "critical". Defaults to 1,000.
         pending: Waiting jobs above which there is a backlog alert. Defaults to 1,000.
         processing: Assigned and running jobs above which there is an alert. Defaults to 100.
+        wait_s: Whole seconds that a due job may wait to start before there is an alert, and the status is "warning".
+            Defaults to None.
 
     Raises:
         InvalidArgument: A value is negative or not an integer, or `failed_critical` is below `failed_warning`.
@@ -68,10 +73,11 @@ class Thresholds:
     failed_critical: int | None = 1_000
     pending: int | None = 1_000
     processing: int | None = 100
+    wait_s: int | None = None
 
     def __post_init__(self) -> None:
         """Validate the thresholds that are set."""
-        for name in ("failed_warning", "failed_critical", "pending", "processing"):
+        for name in ("failed_warning", "failed_critical", "pending", "processing", "wait_s"):
             value: object = getattr(self, name)
             if value is not None and (not isinstance(value, int) or isinstance(value, bool) or value < 0):
                 raise InvalidArgument(f"threshold {name} must be a whole number from 0, or None, not {value!r}")
@@ -85,16 +91,16 @@ class Alert:
     """A threshold that a queue exceeds.
 
     Attributes:
-        kind: "failed", "backlog", "processing", or "unknown" for jobs that no live node defines or can decrypt.
-            For its store: "snapshot", "pruning", "connections", "memory" or "refused".
-        count: The number of jobs, or the store's measured value.
+        kind: "failed", "backlog", "processing", "waiting" for a long wait, or "unknown" for jobs that no live node
+            defines or can decrypt. For its store: "snapshot", "pruning", "connections", "memory" or "refused".
+        count: The number of jobs, the seconds of the longest wait, or the store's measured value.
         threshold: The exceeded threshold.
         status: "warning" or "critical".
         text: The cause and remedy of a store's alert.
     """
 
     kind: Literal["failed", "backlog", "processing", "unknown", "snapshot", "pruning", "connections", "memory",
-                  "refused"]
+                  "refused", "waiting"]
     count: int
     threshold: int
     status: Status
@@ -136,6 +142,13 @@ def judge(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS, *, stu
         if alert.kind == "failed":
             return alert.status
     return "warning" if stuck else "healthy"
+
+
+def wait_alerts(longest_wait_s: float, thresholds: Thresholds) -> tuple[Alert, ...]:
+    """Return an alert if the longest wait exceeds its threshold."""
+    if thresholds.wait_s is None or longest_wait_s <= thresholds.wait_s:
+        return ()
+    return (Alert("waiting", round(longest_wait_s), thresholds.wait_s, "warning"),)
 
 
 def alerts(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS) -> tuple[Alert, ...]:

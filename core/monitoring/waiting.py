@@ -1,7 +1,8 @@
-"""A queue's waiting jobs and their age, by reason: a slot, a limit, or other steps.
+"""A queue's waiting jobs and their age, by reason: a slot, a limit, a worker process on a node, or other steps.
 
 A store counts every job that is not ready as delayed. Jobs that wait for their due time are not a backlog. The rest are
 classified here from the heads of the wait lists (`core/storage/wait_lists.py`), which `core/monitoring/waits.py` reads.
+A store also counts a job as running once a node has fetched it. It waits until its start is stored.
 """
 
 from __future__ import annotations
@@ -10,8 +11,10 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.limits.wait_lists import asked_ms_of, key_of_list
+from callboard.core.limits.wait_lists import SERIAL, TENANT, asked_ms_of, key_of_list
+from callboard.core.monitoring.job_waits import waiting_since_ms
 from callboard.core.ports.operators import WAITING_MAX
+from callboard.core.records import JobState
 from callboard.core.scheduling.opening_hours import Opening, waiting_since
 from callboard.core.storage.ids import FLOW_NAME, flow_of
 from callboard.core.storage.wait_lists import ADMIT_LATER, FLOW, FOR_ADMISSION, LATER, STEP
@@ -20,7 +23,7 @@ from callboard.core.storage.wrappers import is_wrapper
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.records import QueueCounts, Waiter, WaitingCount
+    from callboard.core.records import JobRecord, QueueCounts, Waiter, WaitingCount
 
 TIMED_MAX: Final = 1_000
 """The number of jobs read from a wait list that is sorted by due time."""
@@ -53,6 +56,10 @@ class Waits:
         step: Jobs that wait for other jobs: workflow steps, and workflows' own jobs.
         keys: The keys seen among `limit`, most jobs first.
         failed_flow: A workflow whose steps wait here for a failed one; empty if none was seen.
+        node: Jobs that are assigned to a node and have not started there.
+        assigned_ms: The earliest assignment among `node`.
+        serial: True if some of `limit` wait for a serial key.
+        tenants: True if some of `limit` wait for their tenant's turn.
     """
 
     slot: Wait = field(default_factory=Wait)
@@ -60,26 +67,30 @@ class Waits:
     step: Wait = field(default_factory=Wait)
     keys: tuple[str, ...] = ()
     failed_flow: str = ""
+    node: Wait = field(default_factory=Wait)
+    assigned_ms: int | None = None
+    serial: bool = False
+    tenants: bool = False
 
     @property
     def jobs(self) -> int:
         """The total number of waiting jobs."""
-        return self.slot.jobs + self.limit.jobs + self.step.jobs
+        return self.due + self.step.jobs
 
     @property
     def since_ms(self) -> int | None:
         """The start of the longest wait, for any reason."""
-        return earliest((self.slot.since_ms, self.limit.since_ms, self.step.since_ms))
+        return earliest((self.due_since_ms, self.step.since_ms))
 
     @property
     def due(self) -> int:
         """The backlog. It excludes workflow steps, which may wait for days and be on time."""
-        return self.slot.jobs + self.limit.jobs
+        return self.slot.jobs + self.limit.jobs + self.node.jobs
 
     @property
     def due_since_ms(self) -> int | None:
         """The start of the longest wait in the backlog."""
-        return earliest((self.slot.since_ms, self.limit.since_ms))
+        return earliest((self.slot.since_ms, self.limit.since_ms, self.node.since_ms))
 
     @property
     def at_least(self) -> bool:
@@ -89,7 +100,9 @@ class Waits:
     @property
     def limits(self) -> str:
         """The text that follows "they wait for", for the jobs in `limit`."""
-        return "a limit" if not self.keys else self.keys[0] + " and other keys" * (len(self.keys) > 1)
+        keys = self.keys[0] + " and other keys" * (len(self.keys) > 1) if self.keys else ""
+        reasons = keys, "a serial key" * self.serial, "a tenant's turn" * self.tenants
+        return " or ".join(filter(None, reasons)) or "a limit"
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +155,23 @@ def waits_of(counts: Iterable[QueueCounts], seen: ListSnapshot) -> dict[str, Wai
     return {queue: waits for queue, waits in found.items() if waits.jobs}
 
 
+def with_unstarted(found: Mapping[str, Waits], counts: Iterable[QueueCounts], unstarted: Iterable[JobRecord],
+                   now_ms: int) -> dict[str, Waits]:
+    """Add the jobs that wait on nodes. `unstarted` has those that were read; assigned ones are counted in full."""
+    by_queue: dict[str, list[JobRecord]] = {}
+    for job in unstarted:
+        by_queue.setdefault(job.queue, []).append(job)
+    waits = dict(found)
+    for one in counts:
+        seen = by_queue.get(one.queue, [])
+        fetched = sum(job.state is JobState.RUNNING for job in seen)
+        if jobs := one.assigned + min(one.running, fetched):
+            waits[one.queue] = replace(waits.get(one.queue) or Waits(),
+                                       node=Wait(jobs, earliest(waiting_since_ms(job, now_ms) for job in seen)),
+                                       assigned_ms=earliest(job.assigned_ms for job in seen))
+    return waits
+
+
 def within_hours(found: Mapping[str, Waits], hours: Mapping[str, Opening]) -> dict[str, Waits]:
     """Adjust waits for opening hours: ages count from the opening, and a closed queue has none."""
 
@@ -151,7 +181,7 @@ def within_hours(found: Mapping[str, Waits], hours: Mapping[str, Opening]) -> di
         return replace(wait, since_ms=waiting_since({queue: wait.since_ms}, hours).get(queue))
 
     return {queue: replace(one, slot=opened(queue, one.slot), limit=opened(queue, one.limit),
-                           step=opened(queue, one.step)) for queue, one in found.items()}
+                           step=opened(queue, one.step), node=opened(queue, one.node)) for queue, one in found.items()}
 
 
 def as_backlogs(counts: Iterable[QueueCounts], found: Mapping[str, Waits]) -> list[QueueCounts]:
@@ -161,9 +191,9 @@ def as_backlogs(counts: Iterable[QueueCounts], found: Mapping[str, Waits]) -> li
             for one in counts]
 
 
-def _asked_ms(one: Waiter) -> int | None:
+def asked_ms(wait_list: str, one: Waiter) -> int | None:
     """Return the time at which a job requested admission. The position of a job moved to the head lacks it."""
-    return asked_ms_of(one.position) or one.due_ms or None
+    return one.position if wait_list == ADMIT_LATER else asked_ms_of(one.position) or one.due_ms or None
 
 
 class _WaitLists:
@@ -178,6 +208,8 @@ class _WaitLists:
         self._early: Counter[str] = Counter()  # jobs with limit keys that are not due yet
         self._asked: dict[str, list[int | None]] = {}
         self._keys: dict[str, Counter[str]] = {}
+        self._serial: set[str] = set()
+        self._tenants: set[str] = set()
         for wait_list, head in seen.heads.items():
             if wait_list.startswith(FOR_ADMISSION):
                 self._add_list(wait_list, head)
@@ -188,7 +220,11 @@ class _WaitLists:
             if wait_list == ADMIT_LATER and one.position > self._seen.now_ms:
                 self._early[one.queue] += 1
                 continue
-            self._asked.setdefault(one.queue, []).append(one.position if wait_list == ADMIT_LATER else _asked_ms(one))
+            self._asked.setdefault(one.queue, []).append(asked_ms(wait_list, one))
+            if wait_list.startswith(SERIAL):
+                self._serial.add(one.queue)
+            elif wait_list.startswith(TENANT):
+                self._tenants.add(one.queue)
             if key is not None:
                 self._keys.setdefault(one.queue, Counter())[key] += 1
 
@@ -198,7 +234,8 @@ class _WaitLists:
         failed = (flow for one in heads.get(STEP + queue, ()) if (flow := flow_of(one.id)) in self._seen.failed_flows)
         keys = self._keys.get(queue, Counter()).most_common(KEYS_MAX)
         slot = Wait(counts.ready, earliest(one.due_ms for one in heads.get(queue, ()))) if counts.ready else Wait()
-        return Waits(slot, self._limit(counts, step), step, tuple(key for key, _ in keys), next(failed, ""))
+        return Waits(slot, self._limit(counts, step), step, tuple(key for key, _ in keys), next(failed, ""),
+                     serial=queue in self._serial, tenants=queue in self._tenants)
 
     def _untimed(self, counts: QueueCounts) -> int | None:
         """Count the jobs that wait for other jobs or admission, by subtraction. None if too many wait for a time."""

@@ -24,14 +24,26 @@ from callboard.core.limits.waiter_counts import (
     tenants_of,
     waiter_groups,
 )
-from callboard.core.monitoring.waiting import TIMED_MAX, ListSnapshot, Waits, is_cut, waits_of
+from callboard.core.monitoring.job_waits import is_unstarted, waiting_since_ms
+from callboard.core.monitoring.waiting import (
+    TIMED_MAX,
+    ListSnapshot,
+    Waits,
+    asked_ms,
+    earliest,
+    is_cut,
+    waits_of,
+    with_unstarted,
+    within_hours,
+)
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import JobState, ListHead, PageMark, SpanCount, Waiter
+from callboard.core.scheduling.opening_hours import openings
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.wait_lists import ADMIT_LATER, FLOW, FOR_ADMISSION, LATER, STEP, UNROUTABLE, span_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
     from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import Ask
@@ -57,8 +69,8 @@ _PROBES_MAX: Final = 20
 """The maximum number of probes, each of which reads one list or one priority of a queue."""
 _UNSEEN_MAX: Final = 3
 """The maximum number of queues that are searched because none of their jobs is at the head of a list."""
-
-
+_ASSIGNED_MAX: Final = 100
+"""The number of jobs read among those that their nodes have yet to fetch. Their arguments may be large."""
 
 
 class KeyWaits(NamedTuple):
@@ -169,8 +181,8 @@ def read_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int,
                counted: Sequence[WaitingCount] | None = None) -> dict[str, Waits]:
     """Return the waits of each queue whose jobs wait for anything but their due time. Raises StoreUnavailable.
 
-    Nothing is read while nothing waits. Ages count from when a job could have begun, whatever its queue's opening
-    hours: see `within_hours`.
+    Nothing is read while nothing waits. Jobs on nodes are left out, and ages count from when a job could have begun,
+    whatever its queue's opening hours: see `all_waits`.
 
     Args:
         store: The store to read.
@@ -197,11 +209,50 @@ def read_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int,
     for job in (*_passed_over(store, counts, heads, now_ms), *_unseen(store, counts, counted, heads)):
         wait_list = job.queue if job.state is JobState.READY else job.list_name
         heads.setdefault(wait_list, []).append(Waiter(job.id, job.queue, job.position, job.due_ms, None))
+    _add_lost_times(store, heads, now_ms)
     unroutable = Counter[str]()
     for group in store.unroutable_jobs().groups if steps_cut or limits_cut else ():
         unroutable[group.queue] += group.jobs
     return waits_of(counts,
                     ListSnapshot(now_ms, counted, heads, later, unroutable, _failed_flows(store, stepped, heads)))
+
+
+def read_unstarted(store: JobStore, counts: Sequence[QueueCounts], running: Iterable[JobRecord] | None = None,
+                   ) -> list[JobRecord]:
+    """Return the jobs that wait on nodes, among the newest that nodes hold. Raises StoreUnavailable.
+
+    Args:
+        store: The store to read.
+        counts: The counts of all queues.
+        running: The jobs that the store counts as running, if the caller has read them.
+    """
+    if running is None:
+        running = store.jobs(JobState.RUNNING, None, PAGE_MAX) if any(one.running for one in counts) else ()
+    assigned = store.jobs(JobState.ASSIGNED, None, _ASSIGNED_MAX) if any(one.assigned for one in counts) else ()
+    return [job for job in (*running, *assigned) if is_unstarted(job)]
+
+
+def all_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int) -> dict[str, Waits]:
+    """Return each queue's waits, in the store and on nodes, within its opening hours. Raises StoreUnavailable."""
+    found = with_unstarted(read_waits(store, counts, now_ms), counts, read_unstarted(store, counts), now_ms)
+    return within_hours(found, openings(store)) if found else found
+
+
+def longest_wait_s(store: JobStore, queues: Collection[str] | None) -> float:
+    """Return how long the oldest due job of these queues, or of all, has waited to start. Raises StoreUnavailable."""
+    now_ms = store.store_now_ms()
+    since_ms = earliest(waits.due_since_ms for queue, waits in all_waits(store, store.counts(), now_ms).items()
+                        if queues is None or queue in queues)
+    return 0.0 if since_ms is None else max(0, now_ms - since_ms) / 1000
+
+
+def _add_lost_times(store: JobStore, heads: Mapping[str, list[Waiter]], now_ms: int) -> None:
+    """Look up since when a list's first job waits, if it was put back there and its position holds no time."""
+    firsts = {head[0].id: head for wait_list, head in heads.items()
+              if head and wait_list.startswith(FOR_ADMISSION) and asked_ms(wait_list, head[0]) is None}
+    for job in store.records(list(firsts)[:_PROBES_MAX]) if firsts else ():
+        head = firsts[job.id]
+        head[0] = head[0]._replace(due_ms=waiting_since_ms(job, now_ms) or 0)
 
 
 def count_timed(store: JobStore, limit: int = WAITING_MAX) -> list[tuple[SpanCount, ...]]:

@@ -16,11 +16,12 @@ from callboard.core.lifecycle import LIVE, Event, isolated
 from callboard.core.limits.wait_lists import resting_queue
 from callboard.core.limits.wait_reason import describe_wait
 from callboard.core.monitoring.family import Remedy, describe_remedy
+from callboard.core.monitoring.job_waits import waiting_since_ms
 from callboard.core.records import JobState, SessionId, Survey, UnroutableGroup, UnroutableJobs
 from callboard.core.scheduling import debounce
 from callboard.core.storage.ids import FLOW_NAME, flow_of
 from callboard.core.storage.wait_lists import is_unfinished_fork
-from callboard.core.text.printable import first_line, first_names, span
+from callboard.core.text.printable import elapsed, first_line, first_names, span
 from callboard.core.workflows.wait_reason import describe_waiting
 
 if TYPE_CHECKING:
@@ -100,6 +101,9 @@ def why(job: JobRecord, context: WaitContext) -> Reason:
     reason = _BY_STATE[job.state](job, context) if context.asleep is None else _asleep(context.asleep, context)
     reason = _prefetched(job, context, reason)
     besides = describe_steps_asleep(context.steps_asleep, context.now_ms, hints=context.hints)
+    since_ms = waiting_since_ms(job, context.now_ms)
+    if since_ms is not None and context.now_ms - since_ms >= SOON_MS and reason.code != "due":
+        besides += f". It has waited for {elapsed(context.now_ms - since_ms)}"
     if context.hints and context.parent and (context.remedy is None or context.remedy.retry.id != context.parent):
         besides += f". Job {context.parent} started {'this workflow' if job.name == FLOW_NAME else 'it'}"
     besides += "".join(f". Besides, {one}" for one in _outliers(job, context)[:_NAMES_MAX])

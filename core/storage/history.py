@@ -33,8 +33,8 @@ def encode_run(run: RunRecord) -> bytes:
     error = run.error or b""
     fields = [*run.token, run.node[:_TEXT_MAX], run.assigned_ms, run.taken_ms, run.started_ms or 0, run.ended_ms,
               run.end[:_TEXT_MAX]]
-    whole = encode([*fields, error], max_bytes=HISTORY_MAX_BYTES * 4, what="history")
-    return whole if len(whole) <= RUN_MAX_BYTES else encode([*fields, b""], what="history")
+    whole = encode([*fields, error, run.due_ms], max_bytes=HISTORY_MAX_BYTES * 4, what="history")
+    return whole if len(whole) <= RUN_MAX_BYTES else encode([*fields, b"", run.due_ms], what="history")
 
 
 def decode_run(data: bytes) -> RunRecord:
@@ -45,9 +45,10 @@ def decode_run(data: bytes) -> RunRecord:
     """
     match decode(data, max_bytes=RUN_MAX_BYTES):
         case [int(epoch), int(seq), str(node), int(assigned), int(taken), int(started), int(ended), str(end),
-              bytes(error), *_]:
+              bytes(error), *more]:
+            due_ms = more[0] if more and type(more[0]) is int else 0
             return RunRecord(Token(epoch, seq), node[:_TEXT_MAX], assigned, taken, started or None, ended,
-                             end[:_TEXT_MAX], error or None)
+                             end[:_TEXT_MAX], error or None, due_ms)
         case _:
             raise CodecError("not a run of a job: it is an array of nine")
 

@@ -8,7 +8,8 @@ groups:
     rules:
       - record: callboard:led
         expr: max(max_over_time(callboard_node_leads[3m])) == 1
-      # Jobs whose turn has come: they wait for a slot or a limit. An older leader tells of the first kind alone.
+      # Jobs whose turn has come: they wait for a slot, for a limit, or on a node.
+      # An older leader tells of the first kind alone.
       - record: callboard:jobs_due
         expr: |
           sum by (queue) (max by (queue, reason) (last_over_time(callboard_jobs_waiting{reason!="step"}[3m])))

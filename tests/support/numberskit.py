@@ -54,6 +54,10 @@ class MadeUp:
         self.store.assign(self._epoch, Plan((Assignment(self._session, queue, queue, jobs),)))
         return self.store.take(self._session, [queue])
 
+    def start(self, jobs):
+        """These, which the node has, begin to run."""
+        self.store.mark_started(self._session, [one.held for one in jobs])
+
     def end(self, queue, jobs, error=""):
         """So many complete, or fail permanently with this kind of error."""
         kind = OutcomeKind.FAILED if error else OutcomeKind.COMPLETED

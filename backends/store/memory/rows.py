@@ -101,7 +101,7 @@ class JobRow:
     def record_run(self, event: Event, now_ms: int, error: bytes | None) -> None:
         """Add the end of the current execution to the history."""
         run = RunRecord(self.token or Token(0, 0), self.node or "", self.assigned_ms or 0, self.taken_ms or 0,
-                        self.started_ms, now_ms, event.value, error)
+                        self.started_ms, now_ms, event.value, error, self.due_ms)
         self.history = add_run(self.history, run)
 
     def record_retry(self, now_ms: int) -> None:

@@ -160,7 +160,7 @@ def _run_fields(run: RangeRun) -> RangeRun:
 def _history_fields(run: RunRecord) -> list[object]:
     epoch, assignment, offset = parts_of(run.token)
     return [epoch, assignment * ASSIGNMENT_SPAN, run.node, run.assigned_ms, run.taken_ms, run.started_ms or 0,
-            run.ended_ms, run.end, run.error or b"", *([offset] if offset else ())]
+            run.ended_ms, run.end, run.error or b"", offset, run.due_ms]
 
 
 def portable_history(data: bytes | None) -> bytes:

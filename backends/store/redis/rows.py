@@ -199,8 +199,10 @@ def read_history(data: bytes) -> tuple[RunRecord, ...]:
 
 def _run(found: Any) -> RunRecord:
     epoch, seq, node, assigned_ms, taken_ms, started_ms, ended_ms, end, error, *more = found
-    return RunRecord(Token(int(epoch), int(seq) + sum(map(int, more[:1]))), node.decode()[:_TEXT_MAX], int(assigned_ms),
-                     int(taken_ms), int(started_ms) or None, int(ended_ms), end.decode()[:_TEXT_MAX], error or None)
+    offset, due_ms = [*more, 0, 0][:2]
+    return RunRecord(Token(int(epoch), int(seq) + int(offset)), node.decode()[:_TEXT_MAX], int(assigned_ms),
+                     int(taken_ms), int(started_ms) or None, int(ended_ms), end.decode()[:_TEXT_MAX], error or None,
+                     int(due_ms))
 
 
 def _unpack(data: bytes) -> Any:

@@ -43,7 +43,8 @@ def test_each_kind_of_wait_has_its_number_and_its_age(rig: Rig):
     now_ms = rig.store.store_now_ms()
     assert read(rig) == {
         "q": Waits(Wait(1, now_ms), Wait(31, charges_ms), Wait(2, now_ms), ("stripe", "account:1")),
-        "refunds": Waits(limit=Wait(2, refunds_ms), keys=("stripe",)), "shared": Waits(limit=Wait(3, shared_ms))}
+        "refunds": Waits(limit=Wait(2, refunds_ms), keys=("stripe",)),
+        "shared": Waits(limit=Wait(3, shared_ms), tenants=True)}
     rig.store.apply_changes([Change(moves=[Move("f", Event.GIVE_UP, error=b"\x90")])])
     assert read(rig)["q"].failed_flow == "f"
 
@@ -55,6 +56,25 @@ def test_age_is_that_of_the_job_that_was_passed_over(rig: Rig):
         rig.clock.advance(60.0)
         rig.push(*(f"{priority}-{number}" for number in range(10)), priority=priority)
     assert read(rig)["q"].slot == Wait(21, pushed_ms)
+
+
+def test_jobs_wait_on_a_node_until_their_starts_are_stored(rig: Rig):
+    pushed_ms, session = rig.store.store_now_ms(), rig.node()
+    rig.push("a", "b", "c")
+    rig.clock.advance(5.0)
+    rig.begin(session, rig.get(session, 2)[0])
+    rig.assign(session)
+    found = waits.all_waits(rig.store, rig.store.counts(), rig.store.store_now_ms())
+    assert found == {"q": Waits(node=Wait(2, pushed_ms), assigned_ms=pushed_ms + 5_000)}
+
+
+def test_job_that_was_put_back_at_the_head_of_its_list_keeps_its_age(rig: Rig):
+    pushed_ms = limited(rig, "q", "stripe", 1)
+    job_id = f"{pushed_ms}-0"
+    wait_list = rig.record(job_id).list_name
+    rig.store.apply_changes([Change(moves=[Move(job_id, Event.REQUEUE, leaves=wait_list, list_name=wait_list)])])
+    assert rig.record(job_id).position == 0
+    assert read(rig)["q"].limit == Wait(1, pushed_ms)
 
 
 @pytest.fixture

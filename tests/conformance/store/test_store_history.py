@@ -111,7 +111,7 @@ def check_run_outcome_is_recorded(rig: Rig, kind: OutcomeKind, mark: bool = True
     ended_ms = start_ms + (60 if mark else 40)
     assert rig.store.store_now_ms() == ended_ms
     expected = RunRecord(taken.token, "n1", start_ms, start_ms + 10, start_ms + 30 if mark else None, ended_ms,
-                         ENDS[kind].value, BOOM)
+                         ENDS[kind].value, BOOM, due_ms=start_ms)
     assert rig.record("a").history == (expected,)
 
 

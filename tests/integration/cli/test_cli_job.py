@@ -84,6 +84,9 @@ def test_job_shows_its_history_error_and_arguments(place):
         assert [moment["what"] for moment in shown["timeline"]][-2:] == ["fail", "failed"]
         assert [moment["error"]["kind"] for moment in shown["timeline"] if moment["error"]] == ["ValueError"]
         assert shown["why"]["code"] == "failed"
+        assert "\nwaited    " in text
+        assert [one["waited_ms"] for one in shown["waits"]] == [
+            one["started_ms"] - shown["pushed_ms"] for one in shown["waits"][:1]] != []
 
 
 def test_an_unknown_id_is_one_line(place):

@@ -31,7 +31,7 @@ from callboard.web.monitor import ClusterMonitor
 
 EXAMPLES = ROOT / "examples" / "monitoring"
 HOSTILE = 'a"b\\n# <script>{x="1"} 9'
-REASONS = ("slot", "limit", "step")
+REASONS = ("slot", "limit", "node", "step")
 
 
 @callboard.job(name="monitor.fails", max_attempts=1)

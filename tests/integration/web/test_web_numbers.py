@@ -83,7 +83,7 @@ def test_timed_stop_needs_no_operator_but_counts_as_behind(board, node):
     order_stop(node.store, StopKey("stripe", until_ms=node.store.store_now_ms() + 600_000))
     page = board.page()
     assert read(page, "h1") == "charges is behind."
-    assert re.search(r"is 3 jobs behind. 3 jobs wait for stripe; stripe is stopped until [^.]*\d\d:\d\d.", page)
+    assert re.search(r"won&#39;t help. 3 jobs wait for stripe; stripe is stopped until [^.]*\d\d:\d\d.", page)
     assert "wants" not in page
     order_stop(node.store, StopKey("stripe"))
     assert "it is stopped until somebody starts it" in fresh(board)
@@ -138,7 +138,7 @@ def test_jobs_that_wait_on_a_node_keep_no_slot_busy(board, node, monkeypatch):
 
 def test_no_more_run_than_there_are_slots(board, node):
     node.push("emails", 9)
-    node.take("emails", 9)
+    node.start(node.take("emails", 9))
     assert re.search(r"All queues 2 of 4 .* emails 2 of 2", read(board.page()))
     assert [(one.assigned, one.running) for one in board.client.status().queues] == [(0, 0), (7, 2)]
 

@@ -44,13 +44,19 @@ def broken(name, old, new):
         yield from broken_call(name, old, new)
 
 
+def is_same_default(old, new):
+    """A record is the same default if it has only gained a last field that is unset."""
+    return old in {None, new, new and re.sub(r", \w+=None\)$", ")", new)}
+
+
 def broken_call(name, old, new):
     places = [[one for one, kind, _ in call if kind in BY_PLACE] for call in (old, new)]
     if any(before not in (None, now) for before, now in zip_longest(*places)):
         yield f"{name} takes {places[1]} by place instead of {places[0]}"
     now = {one: (kind, default) for one, kind, default in new}
     for one, kind, default in old:
-        if one not in now or (kind in BY_NAME and now[one][0] not in BY_NAME) or default not in {None, now[one][1]}:
+        if (one not in now or (kind in BY_NAME and now[one][0] not in BY_NAME)
+                or not is_same_default(default, now[one][1])):
             yield f"{name}: argument {one}={default} is now {now.get(one)}"
     yield from (f"{name} needs {one}" for one, (kind, default) in now.items()
                 if one not in [before for before, *_ in old] and default is None and not kind.startswith("VAR_"))

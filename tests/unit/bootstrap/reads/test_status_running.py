@@ -24,7 +24,8 @@ POOL = PoolReport("emails", (QueueShare("emails"), QueueShare("texts")), 2, 9)
 
 
 def row(job_id: str, queue: str, node: str) -> JobRecord:
-    return JobRecord(job_id, "send", queue, JobState.RUNNING, 0, 0, 0, None, 0, 0, None, None, node, b"", None)
+    return JobRecord(job_id, "send", queue, JobState.RUNNING, 0, 0, 0, None, 0, 0, None, None, node, b"", None,
+                     started_ms=1)
 
 
 def node_status(node: str, *running: str) -> NodeStatus:
@@ -56,10 +57,11 @@ def test_prefetched_job_is_shown_as_assigned():
     assert status.jobs.processing_jobs == 6
 
 
-def test_all_jobs_of_an_unresponsive_node_count_as_running():
+def test_started_jobs_of_an_unresponsive_node_count_as_running():
     status = seen(ROWS, node_status("n1", "a"), running=(2, 2))
     assert numbers(status) == [(2, 1), (2, 1)]
     assert [(job.id, job.seconds) for job in status.running] == [("a", 1.0), ("d", None)]
+    assert numbers(seen([row("d", "texts", "n2")._replace(started_ms=None)], running=(0, 1)))[1] == (2, 0)
 
 
 def test_short_jobs_that_followed_those_which_the_store_named_keep_their_slots_busy():

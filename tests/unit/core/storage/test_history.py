@@ -22,7 +22,7 @@ RUN = RunRecord(Token(2, 7), "n1", 1_000, 1_001, 1_002, 2_000, "retry", b"why")
 RUNS = st.builds(
     RunRecord, st.builds(Token, st.integers(0, 2**60), st.integers(0, 2**60)), st.text(max_size=255),
     st.integers(0, 2**45), st.integers(0, 2**45), st.none() | st.integers(1, 2**45), st.integers(0, 2**45),
-    st.text(max_size=30), st.none() | st.binary(min_size=1, max_size=2_000),
+    st.text(max_size=30), st.none() | st.binary(min_size=1, max_size=2_000), st.integers(0, 2**45),
 )
 
 

@@ -1,0 +1,69 @@
+"""How long one job has waited: from the time at which a run was due to its start."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from callboard.core.durable.sleepers import due_ms_of
+from callboard.core.leader.unroutable import is_unroutable
+from callboard.core.limits.wait_lists import asked_ms_of
+from callboard.core.records import JobState
+from callboard.core.storage.history import may_have_run
+from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.records import JobRecord, RunRecord, Token
+
+
+class RunWait(NamedTuple):
+    """The wait before one run, on the store's clock.
+
+    Attributes:
+        due_ms: None if a version up to 1.2 ended the run, and did not store it.
+        started_ms: The run's end, if it was too short for its start to be stored.
+    """
+
+    token: Token
+    due_ms: int | None
+    started_ms: int
+
+    @property
+    def waited_ms(self) -> int | None:
+        """The length of the wait, if it is known."""
+        return None if self.due_ms is None else max(0, self.started_ms - self.due_ms)
+
+
+def is_unstarted(job: JobRecord) -> bool:
+    """Return whether a job waits on a node. The store counts it as running once the node has fetched it."""
+    return job.state is JobState.ASSIGNED or (job.state is JobState.RUNNING and job.started_ms is None)
+
+
+def run_waits(job: JobRecord) -> list[RunWait]:
+    """Return the wait of each retained run, oldest first. A job that a node hands back unstarted goes on waiting."""
+    found = [RunWait(run.token, _after_runs(job.history[:at], run.due_ms) if run.due_ms else None,
+                     run.started_ms or run.ended_ms)
+             for at, run in enumerate(job.history) if run.assigned_ms and may_have_run([run])]
+    started_ms = job.started_ms or (job.finished_ms if job.state is JobState.COMPLETED else None)
+    if job.token is not None and started_ms and all(run.token != job.token for run in job.history):
+        found.append(RunWait(job.token, _after_runs(job.history, job.due_ms or job.pushed_ms), started_ms))
+    return found
+
+
+def waiting_since_ms(job: JobRecord, now_ms: int) -> int | None:
+    """Return since when a job waits to start; None if it runs, has ended, is not due or waits for other jobs."""
+    if job.state is JobState.WAITING and job.list_name.startswith(FOR_ADMISSION):
+        due_ms: int | None = job.position if job.list_name == ADMIT_LATER else asked_ms_of(job.position) or job.due_ms
+    elif job.state is JobState.DELAYED and not is_unroutable(job.list_name):
+        due_ms = due_ms_of(job)
+    elif job.state in {JobState.DELAYED, JobState.READY} or is_unstarted(job):
+        due_ms = job.due_ms
+    else:
+        return None
+    return None if due_ms is None or due_ms > now_ms else _after_runs(job.history, max(due_ms, job.pushed_ms))
+
+
+def _after_runs(earlier: Sequence[RunRecord], due_ms: int) -> int:
+    """Exclude earlier runs from a wait: a job that was lost or interrupted keeps its due time."""
+    return max([due_ms, *(run.ended_ms for run in earlier if may_have_run([run]))])
