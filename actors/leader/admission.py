@@ -15,7 +15,8 @@ from callboard.core.leader.deferred_acks import left_in_batches
 from callboard.core.leader.round_writes import RoundWrite
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.admission import Admission
-from callboard.core.limits.permits import FREE
+from callboard.core.limits.free_slots import free_slots
+from callboard.core.limits.permits import FREE, KEYLESS
 from callboard.core.limits.serial import KEPT
 from callboard.core.limits.stored_admission import (
     STARTED,
@@ -28,14 +29,14 @@ from callboard.core.limits.stored_admission import (
 )
 from callboard.core.limits.stored_stops import tidy_stops
 from callboard.core.limits.wait_lists import serial_of_list, spec_of, unpack_joined
-from callboard.core.records import ADMITTED, GONE, AdmissionStep, JobState, LimitedRow
+from callboard.core.records import ADMITTED, GONE, AdmissionStep, JobState, LimitedRow, ListHead
 from callboard.core.scheduling.opening_hours import closed_of, openings
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.job_states import IDS_MAX, in_parts, states_of
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 
     from callboard.actors.leader.round_writer import RoundWriter
     from callboard.core.kv.values import KvEntry, WriteResult
@@ -51,6 +52,8 @@ SLOTS_S: Final = 5.0
 """Cache lifetime of the nodes' slot counts. It is one second while jobs wait for an inactive queue."""
 DELAYED_MAX: Final = 50
 """Maximum delayed key holders read per sweep. Each takes a request."""
+RECORDS_MAX: Final = 100
+"""Maximum jobs read per request when admitted jobs are withdrawn. They come with their arguments."""
 READ_MAX: Final = 2_000
 """Approximate maximum of jobs read from wait lists per request."""
 HEAD_JOBS: Final = 2
@@ -64,9 +67,12 @@ GATHER_MAX_S: Final = 0.02
 class AdmissionControl:
     """The driver of admission rounds. Used only by the leader's own thread."""
 
-    def __init__(self, store: JobStore, *, prefetches: bool = True) -> None:
-        """Start with no state. `prefetches` is passed to `Admission`."""
+    def __init__(self, store: JobStore, *, prefetches: bool = True,
+                 survey: Callable[[Epoch], Survey] | None = None) -> None:
+        """Start with no state. `prefetches` is passed to `Admission`; `survey` returns the nodes that may get jobs."""
         self._store = store
+        self._read_survey = survey or (lambda epoch: store.survey(epoch, READ_MAX))
+        self._survey: Survey | None = None  # this round's, if it has made one
         self._prefetches = prefetches
         self._admission: Admission | None = None
         self._unanswered: RoundWrite | None = None
@@ -78,6 +84,7 @@ class AdmissionControl:
         self.gather_s = 0.0
         """Seconds for which the next round may wait, whatever changes arrive."""
         self._slots: dict[str, int] = {}
+        self._aging_s: dict[str, float] = {}
         self._slots_ms = self._checked_ms = -math.inf
         self.next_s: float | None = None
         """Seconds until a round is due even without changes, or None."""
@@ -114,6 +121,21 @@ class AdmissionControl:
                 and all(admission.frees_nothing(one.job_id.removeprefix(LIMITED)) for one in feed)
                 and not admission.has_room(now_ms) and (admission.next_ms(now_ms) or until_ms) >= until_ms)
 
+    @property
+    def queues_awaited(self) -> Collection[str]:
+        """The active queues for whose slots jobs wait in admission."""
+        queues = () if self._admission is None else self._admission.waiting.queues_awaited
+        return [queue for queue in queues if self._slots.get(queue)]
+
+    def competes_in(self, survey: Survey) -> bool:
+        """Return whether a waiting job may be next for a free slot that a ready job would get."""
+        admission = self._admission
+        if admission is None or not survey.ready or admission.empty:
+            return False
+        free = free_slots(survey)
+        return any(slots and admission.competes_for(queue) for queue, slots in free.items()) and any(
+            free.get(queue) for queue in survey.ready)
+
     def batches_run_s(self, feed: Iterable[JobChange]) -> float | None:
         """Return how long the feed may go unread, if these changes only concern serial batches that go on."""
         left = 0 if self._admission is None else left_in_batches(feed, self._admission.serial)
@@ -135,6 +157,7 @@ class AdmissionControl:
         if self._unanswered is not None:
             self._answered(writer, self._unanswered)
             return True
+        self._survey = None
         rows, now_ms = self._rows_of(feed, read_ms)
         self._counter.drop_erased(feed)
         reloads = [one for one in feed if one.job_id == LIMITED and one.state is JobState.RUNNING]
@@ -159,21 +182,43 @@ class AdmissionControl:
         steps = self.kept_turns.advance(admission, steps, feed, now_ms)
         steps += admission.prefetch.promote(rows, now_ms)
         wait_lists = len(admission.waiting.lengths)
+        unstarted = self._unstarted(admission, steps, now_ms)
+        self._find_free_slots(admission, writer.epoch, {spec_of(row.key_spec).queue for row in unstarted}, now_ms)
         steps += self._admit(admission, steps, now_ms, {} if reloads else heads_in(heads))
-        steps += self._put_back(admission, steps, now_ms)
+        steps += self._withdraw(admission, unstarted, now_ms)
         steps += self._requeue(admission, steps, now_ms)
         self.gather_s = 0.0 if more else _gather_s(admission, steps)
         self._carry_out(admission, writer, feed, steps)
         if self._admission is not None and not more:
             self._clean_up(admission, writer.epoch, now_ms)
-        next_ms = admission.next_ms(now_ms)
+        next_ms = min(filter(None, (admission.next_ms(now_ms), admission.next_check_ms(now_ms))), default=None)
         self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
         emptied = len(admission.waiting.lengths) < wait_lists  # an empty list may have used up the turns of others
         if (self._admission is None or self._suspects or self._delayed or self._keys.unchecked
                 or admission.serial.has_more or self._keys.is_due(admission, now_ms)):
             return True
-        has_requeued = any(step.list_name not in {ADMITTED, GONE} for step in steps)
-        return has_requeued or ((bool(steps) or emptied) and admission.has_room(now_ms))
+        has_requeued = any(step.list_name not in {ADMITTED, GONE} or (
+            step.list_name == ADMITTED and step.position & KEYLESS) for step in steps)
+        return has_requeued or ((bool(steps) or emptied or admission.has_deferred) and admission.has_room(now_ms))
+
+    def _find_free_slots(self, admission: Admission, epoch: Epoch, stalled: Collection[str], now_ms: int) -> None:
+        """Survey the nodes if free slots matter in this round, and read the ready jobs that compete for them.
+
+        The `stalled` queues have admitted jobs that may be withdrawn.
+        """
+        slots = self._slots_of(now_ms, at_once=admission.resting or bool(stalled))
+        admission.set_aging(self._aging_s)
+        if not self._prefetches or not (stalled or admission.needs_survey(now_ms)):
+            admission.free_slots.begin_round({}, {})
+            return
+        self._survey = survey = self._read_survey(epoch)
+        free = {queue: 0 if slots.get(queue) == 0 else jobs for queue, jobs in free_slots(survey).items()}
+        known = {*admission.waiting.queue_shares, *admission.waiting.deferred.queues, *stalled}
+        asks = [ListHead(queue, free[queue]) for queue in survey.ready if free.get(queue) and queue in known]
+        for queue in survey.ready.keys() & free.keys() - known:  # without their ranks, ready jobs go first
+            free[queue] = max(0, free[queue] - survey.ready[queue])
+        heads = self._store.read_wait_lists(asks).heads if asks else ()
+        admission.free_slots.begin_round(free, {ask.list_name: head for ask, head in zip(asks, heads, strict=True)})
 
     def _clean_up(self, admission: Admission, epoch: Epoch, now_ms: int) -> None:
         """After a stored round, drop emptied wait lists that no round reads, such as a paused queue's, and old keys."""
@@ -235,6 +280,7 @@ class AdmissionControl:
             write = RoundWrite(
                 admission_changes(admission.version, [one.n for one in feed], steps, spent),
                 Counter(spec_of(step.row.key_spec).queue for step in admitted), route=admission.plan,
+                survey=self._survey,
                 needs_survey=len(admitted) > (0 if admission.serial.waiting or admission.prefetch.keys else 1),
                 permits=tuple((step.row.id, step.row.key_spec) for step in admitted if step.position == FREE))
             receipt = admission_receipt(steps, self._answered(writer, write))
@@ -249,7 +295,7 @@ class AdmissionControl:
 
         An unanswered write may still take effect, so a different one could admit jobs on top of it.
         """
-        self._unanswered = write
+        self._unanswered = write._replace(survey=None)
         written = writer.commit(write)
         self._unanswered = None
         return written
@@ -260,7 +306,7 @@ class AdmissionControl:
         steps: list[AdmissionStep] = []
         moved = {step.row.id for step in decided}
         joined = _lowest_positions({}, decided)
-        for part in _requests(admission.wants(now_ms, self._slots_of(now_ms, at_once=admission.resting))):
+        for part in _requests(admission.wants(now_ms, self._slots)):
             is_known = all(list_name in known and (jobs <= HEAD_JOBS or len(known[list_name]) < HEAD_JOBS)
                            for list_name, jobs in part)
             heads = [known[list_name][:jobs] for list_name, jobs in part] if is_known else heads_of(self._store, part)
@@ -283,13 +329,19 @@ class AdmissionControl:
                 steps += new
         return steps
 
-    def _put_back(self, admission: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
-        """Take back tenants' ready jobs that were admitted while their queue was faster."""
+    def _unstarted(self, admission: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[LimitedRow]:
+        """Return the admitted jobs that no node has, although others wait for their keys or turns."""
+        moved = {step.row.id for step in decided}
+        states = states_of(self._store, [one for one in admission.holders_to_check(now_ms) if one not in moved])
+        ids = sorted(job_id for job_id, state in states.items() if state in {JobState.READY, JobState.DELAYED})
+        return [row for part in in_parts(ids) for row in self._store.holders(part)]
+
+    def _withdraw(self, admission: Admission, rows: Sequence[LimitedRow], now_ms: int) -> list[AdmissionStep]:
+        """Free what these admitted jobs hold, unless they get a slot now."""
         steps: list[AdmissionStep] = []
-        for jobs, job_ids in admission.excess(now_ms):
-            held = self._holders(set(job_ids) - {step.row.id for step in decided})
-            ready = {row.id: row for row, state in held if state is JobState.READY}
-            steps += map(admission.put_back, [ready[job_id] for job_id in job_ids if job_id in ready][:jobs])
+        for part in in_parts(rows, RECORDS_MAX):
+            jobs = {job.id: job for job in self._store.records([row.id for row in part])}
+            steps += [step for row in part if row.id in jobs and (step := admission.withdraw(row, jobs[row.id], now_ms))]
         return steps
 
     def _stop(self, admission: Admission, job_ids: set[str], decided: Sequence[AdmissionStep],
@@ -371,7 +423,9 @@ class AdmissionControl:
                 for pool in view.pools:
                     for share in pool.report.queues:
                         slots[share.queue] += pool.report.slots
-            paused = [count.queue for count in self._store.counts() if count.paused] if slots else []
+            counts = self._store.counts() if slots else ()
+            self._aging_s = {count.queue: count.aging_s for count in counts if count.aging_s is not None}
+            paused = [count.queue for count in counts if count.paused]
             self._slots = dict(slots) | dict.fromkeys((*paused, *closed_of(openings(self._store))), 0)
         return self._slots
 

@@ -15,7 +15,16 @@ from callboard.core.leader import assignment, outliers
 from callboard.core.leader.direct_dispatch import direct_dispatches
 from callboard.core.leader.dispatch import Dispatch, NextAction
 from callboard.core.leader.session_cache import KEEP_FROM, CachedSessions, keep, merge
-from callboard.core.messages import CheckSessionsDue, Hold, ReportDue, Round, SessionOpened, SessionOver, Taken
+from callboard.core.messages import (
+    CheckSessionsDue,
+    FlowsDue,
+    Hold,
+    ReportDue,
+    Round,
+    SessionOpened,
+    SessionOver,
+    Taken,
+)
 from callboard.core.records import (
     AssignedRange,
     AssignReceipt,
@@ -206,6 +215,7 @@ class Rounds(Component):
         self._outliers = OutlierDetector(parts)
         self._sessions: tuple[SessionView, ...] = ()
         self.due_at_s = self._polled_s = 0.0
+        self._writes = 0
         self._has_direct_dispatch = parts.store.characteristics.direct_dispatch
 
     def begin(self) -> None:
@@ -242,6 +252,8 @@ class Rounds(Component):
         """Make due jobs ready, survey the store, and assign."""
         self._promote(epoch)
         survey = self._survey(epoch)
+        if self._trusted() and self._flows.admission.competes_in(survey):
+            survey = self._admit_first(epoch, survey)
         if self._trusted():
             self._reroute(epoch, survey)
             if self.now() < self.hours.until_s:
@@ -252,8 +264,21 @@ class Rounds(Component):
         self._health.back()
         self._health.report_progress()
 
+    def _admit_first(self, epoch: Epoch, survey: Survey) -> Survey:
+        """Let waiting jobs take their places before ready ones fill the free slots. Return a current survey."""
+        writes = self._writes
+        self.later(self._flows.advance(epoch, self.assigner.most, at_once=True), FlowsDue())
+        return survey if self._writes == writes else self._survey(epoch)
+
+    def survey_nodes(self, epoch: Epoch) -> Survey:
+        """Return a survey with only the sessions that may receive jobs."""
+        seen = self._record_survey(self._survey(epoch))
+        self.state = self.state.prepared(self.delivery.session, self._unprepared_queues())
+        return seen
+
     def write_and_assign(self, epoch: Epoch, write: RoundWrite, *, may_assign: bool) -> WriteResult:
         """Store changes and assign the jobs that they make ready, in one operation. Another round gets any others."""
+        self._writes += 1
         then = NextAction.ROUND  # also without an answer, since no notification announces these jobs
         try:
             plan, others = (Plan(), 0) if self._outliers.steers() else self._plan_for(epoch, write)
@@ -272,13 +297,10 @@ class Rounds(Component):
 
     def _plan_for(self, epoch: Epoch, write: RoundWrite) -> tuple[Plan, int]:
         """Return the plan for the time after these changes, and the number of jobs that were ready before."""
-        is_eager = write.readies_others and self.state.rests and not write.needs_survey
+        is_eager = write.readies_others and self.state.rests and not write.needs_survey and write.survey is None
         if is_eager or not write.admitted:
             return self.state.ahead if is_eager else Plan(), 0
-        seen = None if write.needs_survey else self.state.presumed()
-        if seen is None:
-            seen = self._record_survey(self._survey(epoch))
-            self.state = self.state.prepared(self.delivery.session, self._unprepared_queues())
+        seen = write.survey or (None if write.needs_survey else self.state.presumed()) or self.survey_nodes(epoch)
         expected = without_closed(seen._replace(ready=Counter(seen.ready) + Counter(write.admitted)), self.hours.closed)
         plan = self._plan(expected) if write.route is None else write.route(expected, self._plan)
         return plan, sum(seen.ready.values())
@@ -353,7 +375,8 @@ class Rounds(Component):
             self.tell(DISPATCHER, Round())
 
     def _plan(self, survey: Survey) -> Plan:
-        plan, self._credits = assignment.plan(survey, self._credits, max_batch=self.assigner.most, now_s=self.now())
+        plan, self._credits = assignment.plan(survey, self._credits, max_batch=self.assigner.most, now_s=self.now(),
+                                              awaited=self._flows.admission.queues_awaited)
         return plan
 
     def _wait(self, epoch: Epoch, ready: int) -> None:

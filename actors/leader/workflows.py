@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import Cursor
     from callboard.core.leader.round_writes import Assign
     from callboard.core.ports import JobStore
-    from callboard.core.records import Epoch, FlowChanges, FlowMove
+    from callboard.core.records import Epoch, FlowChanges, FlowMove, Survey
 
 FLOWS_TOPIC: Final = "flows"
 """The topic that stores notify when the change feed has entries."""
@@ -188,11 +188,11 @@ def settle(store: JobStore, epoch: Epoch, limit: int, admission: AdmissionContro
 class Flows:
     """The driver of workflow and admission rounds. Used only by its Dispatcher's thread."""
 
-    def __init__(self, parts: Parts, assign: Assign) -> None:
-        """Start with no state loaded."""
+    def __init__(self, parts: Parts, assign: Assign, survey: Callable[[Epoch], Survey]) -> None:
+        """Start with no state loaded. `survey` returns the nodes that may get jobs."""
         self._parts = parts
         self._again: frozenset[str] = frozenset()
-        self.admission = AdmissionControl(parts.store)
+        self.admission = AdmissionControl(parts.store, survey=survey)
         self._checks = RoutineChecks(parts.clock.boot_s)
         self._gathers_until_s = 0.0
         self._assign = assign
@@ -204,13 +204,16 @@ class Flows:
         self.admission.begin()
         self._concluded = ()
 
-    def advance(self, epoch: Epoch, limit: int) -> float:
-        """Run one round, and return the seconds until the next. Store errors propagate."""
-        if (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
+    def advance(self, epoch: Epoch, limit: int, *, at_once: bool = False) -> float:
+        """Run one round, and return the seconds until the next. Store errors propagate.
+
+        Unless `at_once`, changes that start no job may wait for others.
+        """
+        if not at_once and (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
             return max(left_s, GATHER_S)
         again, self._again = self._again, frozenset()
         found = _read(self._parts.store, epoch, limit, again, self.admission, self._checks)
-        if not again and (left_s := self._defer_s(found)) > 0:
+        if not again and not at_once and (left_s := self._defer_s(found)) > 0:
             return max(left_s, GATHER_S)
         self._defers_until_s = math.inf
         concluded, self._concluded = self._concluded, ()

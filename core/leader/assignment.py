@@ -27,7 +27,7 @@ from callboard.core.leader.waterfill import fill
 from callboard.core.records import Assignment, Plan, QueueShare
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Collection, Container, Iterable, Mapping
 
     from callboard.core.records import PoolView, SessionId, Survey
 
@@ -94,9 +94,9 @@ class _Group:
         self.total += drawn
         return drawn
 
-    def ahead(self, ready: Mapping[str, int]) -> tuple[float, ...]:
+    def ahead(self, waiting: Container[str]) -> tuple[float, ...]:
         """Return each queue's lead over the one furthest behind. An empty queue accrues no credit."""
-        floor = min((level for level, queue in zip(self.levels, self.queues, strict=True) if ready.get(queue, 0) > 0),
+        floor = min((level for level, queue in zip(self.levels, self.queues, strict=True) if queue in waiting),
                     default=float("inf"))
         return tuple(max(0.0, level - floor) for level in self.levels)
 
@@ -134,6 +134,7 @@ class _Group:
 
 def plan(
     survey: Survey, credits: Credits, *, max_batch: int, now_s: float = 0.0,  # noqa: A002 - the round-robin term
+    awaited: Collection[str] = (),
 ) -> tuple[Plan, Credits]:
     """Plan one round of assignments.
 
@@ -142,6 +143,7 @@ def plan(
         credits: The previous round's credits; `Credits()` in a new term.
         max_batch: The maximum number of jobs to assign, 1 or more.
         now_s: A monotonic time, for the isolation time limit (`core.leader.isolation.ALONE_S`).
+        awaited: The queues whose next jobs are admitted only for free slots. They keep their share while none is ready.
 
     Returns:
         The plan for the store, and the credits for the next round. The result is deterministic.
@@ -154,7 +156,8 @@ def plan(
     order = active[start:] + active[:start]
     _share_out(order, ready, max_batch - len(isolation.assignments))
     assignments = tuple(part for group in order if group.total for part in group.deal(credits.round))
-    ahead = {shares: group.ahead(ready) for shares, group in groups.items()}
+    waiting = {queue for queue, count in ready.items() if count > 0}.union(awaited)
+    ahead = {shares: group.ahead(waiting) for shares, group in groups.items()}
     return Plan(assignments, isolation.assignments), Credits(credits.round + 1, ahead, isolation.turns)
 
 

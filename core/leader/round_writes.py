@@ -24,6 +24,7 @@ class RoundWrite(NamedTuple):
         readies_others: Woken jobs or those of workflows become ready. The leader does not know their queues.
         route: Makes the plan, given a survey that includes the admitted jobs, and the usual planner.
         needs_survey: The pools' current capacities matter, even on an idle, single node.
+        survey: The survey by which the jobs were admitted, if any. The plan then needs no other.
         permits: The ids and key specs of admitted jobs that may start at once.
     """
 
@@ -33,6 +34,7 @@ class RoundWrite(NamedTuple):
     route: Callable[[Survey, Callable[[Survey], Plan]], Plan] | None = None
     needs_survey: bool = False
     permits: tuple[tuple[str, bytes], ...] = ()
+    survey: Survey | None = None
 
     @property
     def moved(self) -> set[str]:

@@ -11,35 +11,43 @@ A job with a serial key needs that key's turn before anything else: see `serial.
 
 A job whose queue is inactive (paused, or served by no node) waits in that queue's wait list, without its keys.
 
-Each tenant has its own wait list. A queue keeps some jobs ready (`window.py`), and the next one always comes from the
-tenant served least for its weight. Jobs that then lack a key wait in their tenant's list for that key, whose capacity
-is shared in the same way.
+Each tenant has its own wait list. Its jobs are admitted for free slots (`free_slots.py`), and the next one always comes
+from the tenant served least for its weight. Jobs that then lack a key wait in their tenant's list for that key, whose
+capacity is shared in the same way.
+
+Other jobs are admitted as soon as their keys have capacity. One that then gets no slot, while others wait for its key,
+is withdrawn (`holder_checks.py`) to a slot list. That list's jobs are admitted only for free slots, too.
+
+An admitted job ranks in its queue by the time at which it became due, not by that of its admission.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.limits.free_slots import FreeSlots
+from callboard.core.limits.holder_checks import HolderChecks, can_be_withdrawn, is_unroutable
 from callboard.core.limits.key_capacity import BATCH, KeyCapacity, Reservations
 from callboard.core.limits.key_spec import pack_key_spec
-from callboard.core.limits.permits import ASKS, FREE, PENDING, PREFETCHED, UNTOUCHED, USED, without_permit
+from callboard.core.limits.permits import ASKS, FREE, KEYLESS, PENDING, PREFETCHED, UNTOUCHED, USED, without_permit
 from callboard.core.limits.prefetch import KeyPrefetch, key_to_hand_over, spare_room
 from callboard.core.limits.serial import SerialKeys
 from callboard.core.limits.wait_lists import (
     NO_TICKET,
     RESTS,
     SERIAL,
+    SHARE,
     TENANT,
     asked_ms_of,
+    is_slot_list,
     key_of_list,
     position_of,
+    slot_list_of,
     spec_of,
     wait_list_of,
 )
 from callboard.core.limits.waiting_jobs import WaitingJobs
-from callboard.core.limits.window import Window
 from callboard.core.records import ADMITTED, GONE, AdmissionStep, AdmissionView, JobState, LimitedRow
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
@@ -47,17 +55,18 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
     from callboard.core.limits.key_spec import KeySpec
-    from callboard.core.records import Plan, Survey
+    from callboard.core.records import JobRecord, Plan, Survey
 
 ROUND_MAX: Final = 1_000
 """Approximate maximum of jobs admitted by key per operation, which must finish well within the leader's lease."""
-_SLOTS: Final = 10
-"""Slots assumed for a queue that no node reports."""
+_UNSERVED_MAX: Final = 20
+"""Tenants' jobs that are admitted while no node serves their queue, so that the queue shows that it needs one."""
+_SLOTS_POLL_MS: Final = 250
+"""Interval for surveys while jobs wait for slots. Only the end of an admitted job appears in the change feed."""
 _INACTIVE_POLL_MS: Final = 1_000
 """Interval for rechecking an inactive queue while jobs with keys or tenants wait for it."""
 _QUEUES_MAX: Final = 100
 """Queues with tenants beyond which the idle ones are forgotten."""
-_RAN: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.DELAYED})
 
 
 class Admission:
@@ -70,8 +79,14 @@ class Admission:
         self.plain: dict[str, LimitedRow] = {}
         """Jobs whose entries need no read when they end: they count for no rate, and take over no limit key."""
         self._of_queue: dict[str, set[str]] = {}  # the admitted jobs
-        self._windows: defaultdict[str, Window] = defaultdict(Window)  # by queue
-        self._ready: Mapping[str, int] = {}  # by queue, at the last survey
+        self._positions: dict[str, int] = {}  # where they return to, if they don't start
+        self._keyless: set[str] = set()  # unroutable ones that have given up their keys
+        self.free_slots = FreeSlots()
+        self._checks = HolderChecks()
+        self._had_slot: set[str] = set()  # slot lists that missed a slot because their key was full
+        self._passed_on: dict[str, int] = {}  # by wait list: jobs that its last read only moved to other lists
+        self.has_deferred = False
+        """True if this round has deferred a tenant's list, so that another tenant may get its slots."""
         self.reservations = Reservations()
         self.capacity = KeyCapacity(view)
         self.prefetch = KeyPrefetch(self.capacity, self.reservations, enabled=prefetches)
@@ -82,10 +97,24 @@ class Admission:
         self._slots: Mapping[str, int] = {}
         self._retried: set[str] = set()  # admitted jobs found in a wait list: their ends may have been missed
         for row in view.admitted:
-            spec = spec_of(row.key_spec)
-            self._enter(row.id, spec, row.position, position_of(spec, 0))
+            self._enter(row.id, spec_of(row.key_spec), row.position)
+            self._checks.admitted(row.id, 0)
 
     # Store reads and writes
+
+    def needs_survey(self, now_ms: int) -> bool:
+        """Return whether this round may admit jobs that need a free slot.
+
+        A tenant's job that is alone in its queue needs none: it can keep nothing from another.
+        """
+        waiting = self.waiting
+        for queue in waiting.queues_awaited:
+            if queue in waiting.deferred.queues or queue in self._of_queue:
+                return True
+            if waiting.lengths[waiting.queue_shares[queue].only_list or ""] != 1:
+                return True
+        keys = (key for key in waiting.open if any(one.startswith(SHARE) for one in waiting.of_key[key]))
+        return bool(waiting.inactive) or any(self._room_of(key, now_ms) > 0 for key in keys)
 
     def wants(self, now_ms: int, slots: Mapping[str, int]) -> list[tuple[str, int]]:
         """Return the wait lists to read, with job counts. `slots` is the cluster's total by queue, 0 if paused."""
@@ -94,18 +123,45 @@ class Admission:
             for row in [row for row in self.waiting.blockers.values() if not self._serves(spec_of(row.key_spec).queue)]:
                 self.waiting.unblock(row.id)
         self.prefetch.unplanned = []
+        self.has_deferred = False
+        self._resume_lists(now_ms)
         served = [(wait_list, BATCH) for wait_list in self.waiting.inactive if self._serves(wait_list[len(RESTS):])]
         wanted = dict(self._key_turns(now_ms))
         # out of turn: the next jobs may be blocked by this reservation
         for wait_list in self.reservations.wait_lists.values():
-            if wait_list in self.waiting.lengths and self.capacity.room(key_of_list(wait_list) or "", now_ms) > 0:
+            is_active = wait_list in self.waiting.lengths and wait_list not in self.waiting.deferred
+            if is_active and self.capacity.room(key_of_list(wait_list) or "", now_ms) > 0:
                 wanted.setdefault(wait_list, 1)
         if self.waiting.any_due(now_ms):
             wanted[ADMIT_LATER] = BATCH
         serial = [(SERIAL + key, jobs) for key, jobs in self.serial.wants(self._inside)]
-        return [(wait_list, min(jobs, BATCH))
-                for wait_list, jobs in (*served, *wanted.items(), *self._turns(now_ms), *serial)
+        before_keys, after_keys = self._turns(after_keys=False), self._turns(after_keys=True)
+        passed_on, self._passed_on = self._passed_on, {}
+        return [(wait_list, min(jobs + 2 * passed_on.get(wait_list, 0), BATCH))
+                for wait_list, jobs in (*served, *before_keys, *wanted.items(), *after_keys, *serial)
                 if jobs > 0]
+
+    def _resume_lists(self, now_ms: int) -> None:
+        """Resume the deferred lists whose first jobs would get a slot now. Of keys, that is one list for each slot."""
+        waiting, deferred = self.waiting, self.waiting.deferred
+        for queue in list(deferred.queues):
+            rank_limit, room = self.free_slots.rank_limit(queue), self.free_slots.room(queue)
+            while wait_list := deferred.first_before(queue, rank_limit, of_tenants=True):
+                waiting.resume(wait_list)
+            while room and (wait_list := deferred.first_before(queue, rank_limit, of_tenants=False)):
+                wait_list = waiting.least_served(wait_list, rank_limit)
+                waiting.resume(wait_list)
+                if self.capacity.room(key_of_list(wait_list) or "", now_ms) > 0:
+                    room -= 1
+                else:
+                    self._had_slot.add(wait_list)
+
+    def set_aging(self, aging_s: Mapping[str, float]) -> None:
+        """Record the queues' aging. A change gives the jobs of deferred lists new ranks."""
+        if aging_s != self.free_slots.aging_s:
+            self.free_slots.aging_s = aging_s
+            for wait_list in list(self.waiting.deferred.first_jobs):
+                self.waiting.resume(wait_list)
 
     def evict(self) -> None:
         """Forget unused keys and queues, if there are many. All steps and rate windows must be stored."""
@@ -113,30 +169,34 @@ class Admission:
         self.capacity.evict(lambda: {key for spec in specs for key in spec.keys}.union(self.waiting.of_key))
         self.serial.evict(lambda: {spec.serial for spec in specs if spec.serial})
         shares = self.waiting.queue_shares
-        for queue in list(self._windows) if len(self._windows) > _QUEUES_MAX else ():
-            if not self._windows[queue].jobs and not (queue in shares and shares[queue].waiting):
-                del self._windows[queue]
-                shares.pop(queue, None)
+        if len(shares) > _QUEUES_MAX:
+            for queue in shares.keys() - self._of_queue.keys() - set(self.waiting.queues_awaited):
+                del shares[queue]
+                self.free_slots.forget(queue)
+        self._had_slot = {wait_list for wait_list in self._had_slot if wait_list in self.waiting.lengths}
 
     def has_room(self, now_ms: int) -> bool:
         """Return whether another round might admit more jobs by their limits and tenants."""
         return bool(self.waiting.any_due(now_ms) or self.waiting.inactive or self.reservations.wait_lists
-                    or any(self._key_turns(now_ms)) or self._turns(now_ms))
+                    or any(self._key_turns(now_ms)) or any(map(self._tenant_room, self.waiting.queues_awaited)))
+
+    def competes_for(self, queue: str) -> bool:
+        """Return whether a slot of the queue may be due to a waiting job: its tenant's turn, or a freed key's."""
+        return queue in self.waiting.queues_awaited or (queue in self._of_queue and bool(
+            self.waiting.of_key or self.serial.waiting))
 
     def frees_nothing(self, job_id: str) -> bool:
         """Return whether an admitted job counts for no rate, and no other waits for its keys or its turn."""
         if job_id not in self.plain:
             return False
         spec = self._inside[job_id]
-        shares = self.waiting.queue_shares.get(spec.queue)
-        return not (spec.serial in self.serial.waiting or (shares is not None and shares.waiting)
+        return not (spec.serial in self.serial.waiting or self.waiting.queues_awaited
                     or any(key in self.waiting.of_key or self.prefetch.of(key) for key in spec.keys))
 
     @property
     def resting(self) -> bool:
         """True if jobs wait for their queue to become active."""
-        return bool(self.waiting.inactive) or any(shares.waiting and not self._slots_of(queue)
-                                        for queue, shares in self.waiting.queue_shares.items())
+        return bool(self.waiting.inactive) or any(self._slots.get(queue) == 0 for queue in self.waiting.queues_awaited)
 
     def idle(self) -> list[str]:
         """Return the jobs of inactive queues that hold keys which other jobs wait for."""
@@ -145,23 +205,40 @@ class Admission:
                       if any(key in self.waiting.of_key and job_id in self.capacity.held.get(key, ())
                              for key in self._inside[job_id].keys))
 
-    def excess(self, now_ms: int) -> list[tuple[int, list[str]]]:
-        """Return for each window that is too full how many jobs to `put_back`, and which may go, the newest first."""
-        return [(jobs, [job_id for job_id in reversed(window.jobs) if not self._inside[job_id].keys])
-                for queue, window in self._windows.items() if (jobs := window.excess(self._slots_of(queue), now_ms))]
+    def holders_to_check(self, now_ms: int) -> list[str]:
+        """Return the admitted jobs whose states are to be read now, for `withdraw`."""
+        queues = set(self.waiting.queues_awaited)
+        if not self._slots or not (queues or self.waiting.of_key):
+            return []
+
+        def is_awaited(job_id: str) -> bool:
+            spec = self._inside.get(job_id)
+            if spec is None or job_id in self._keyless:
+                return False
+            has_turn = spec.tenant is not None and spec.queue in queues and spec.queue in self._slots
+            return has_turn or any(map(self.waiting.is_awaited, spec.keys))
+
+        return self._checks.due(is_awaited, now_ms)
 
     def next_ms(self, now_ms: int) -> int | None:
         """Return the time at which a round is due even without changes, or None."""
         spent = [self.capacity.refill_ms(key, None if self.reservations.any_of(key) else self.waiting.next_cost(key),
                                          now_ms) for key in self.waiting.open]
         stopped = [stop.until_ms or 0 for stop in self.capacity.stops.all] if self.waiting.of_key else []
-        checks = [window.check_ms or 0 for window in self._windows.values()]
-        instants = [instant for instant in (*spent, *stopped, *checks) if instant > now_ms]
+        instants = [instant for instant in (*spent, *stopped) if instant > now_ms]
         if self.waiting.lengths[ADMIT_LATER] > 0 and self.waiting.later_ms is not None:
             instants.append(self.waiting.later_ms)
-        if self.resting:
+        if self.resting or (self._has_nodes and self.waiting.queues_awaited):
             instants.append(now_ms + _INACTIVE_POLL_MS)
         return min(instants, default=None)
+
+    def next_check_ms(self, now_ms: int) -> int | None:
+        """Return the time of the next check for free slots or for admitted jobs that don't start, or None."""
+        if any(self._slots.get(queue) for queue in self.waiting.queues_awaited):
+            return now_ms + _SLOTS_POLL_MS
+        if self._slots and any(key in self.capacity.held for key in self.waiting.of_key):
+            return max(now_ms + 1, self._checks.next_ms)
+        return None
 
     # Decisions
 
@@ -174,6 +251,8 @@ class Admission:
             due_ms: Its due time, if DELAYED.
             now_ms: The store's clock.
         """
+        if state is JobState.DELAYED and not due_ms:
+            self._checks.set_aside(row.id)
         if state is JobState.DELAYED and due_ms <= now_ms:  # the job may be in its next delay by now
             return None
         self.capacity.count_start(row, now_ms)
@@ -181,13 +260,15 @@ class Admission:
         spec = spec_of(row.key_spec)
         if spec.serial and state is JobState.COMPLETED:
             self.serial.completed(row.id, spec.serial, now_ms)
-        window = self._windows.get(spec.queue)
-        if self._has_nodes and window is not None and row.id in window.jobs and state in _RAN:
-            window.ended(now_ms)
+        position = self._position_of(row)
         self._leave(row)
         if state is not JobState.DELAYED:
             return AdmissionStep(row, GONE, ticket=self.serial.release(row.id))
-        return self._to_head(row, now_ms) if row.position & ASKS else self.waiting.move(row, ADMIT_LATER, due_ms)
+        if not row.position & ASKS:
+            return self.waiting.move(row, ADMIT_LATER, due_ms)
+        if row.position & KEYLESS:
+            self._checks.rerouted(row.id, now_ms)
+        return self._back_to(row, position, now_ms)
 
     def started(self, row: LimitedRow, now_ms: int) -> AdmissionStep | None:
         """Count a start that a node has reported against the job's rate limits, as of now."""
@@ -197,10 +278,7 @@ class Admission:
         return AdmissionStep(row, ADMITTED, row.position & ~PENDING | USED)
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
-        """Record the survey's backlogs and free slots, and return `KeyPrefetch.plan`."""
-        self._ready = survey.ready
-        for queue, window in self._windows.items():
-            window.backlog = survey.ready.get(queue, 0) - len(window.jobs)
+        """Record the survey's spare capacity, and return `KeyPrefetch.plan`."""
         if self.serial.ids:
             self.serial.spare = spare_room(survey, self.prefetch.unplanned)
         return self.prefetch.plan(survey, decide)
@@ -227,15 +305,31 @@ class Admission:
 
     def requeue(self, row: LimitedRow, now_ms: int) -> AdmissionStep:
         """Release the keys of a ready job whose queue is inactive."""
-        self._take_back(row, now_ms)
-        return self.waiting.move(row, RESTS + spec_of(row.key_spec).queue, 0)
+        position = self._take_back(row, now_ms)
+        return self.waiting.move(row, RESTS + spec_of(row.key_spec).queue, position)
 
-    def put_back(self, row: LimitedRow) -> AdmissionStep:
-        """Return a ready job of the `excess` to its position in its tenant's wait list."""
+    def withdraw(self, row: LimitedRow, job: JobRecord, now_ms: int) -> AdmissionStep | None:
+        """Return the step that frees what an admitted job holds, if the job waits for a slot or a node."""
         spec = spec_of(row.key_spec)
-        position = self._windows[spec.queue].jobs[row.id]
-        self._leave(row)
-        return self.waiting.move(row, wait_list_of(spec, None), position)
+        if is_unroutable(job):
+            if not spec.keys or self._checks.awaits_reroute(row.id, now_ms):
+                return None
+            self._release_keys(row.id, spec)
+            self._keyless.add(row.id)
+            self.plain.pop(row.id, None)
+            return AdmissionStep(row, ADMITTED, KEYLESS | USED | UNTOUCHED)
+        if not can_be_withdrawn(job) or job.position <= self.free_slots.rank_limit(spec.queue):
+            return None
+        self._take_back(row, now_ms)
+        position = position_of(spec, job.due_ms)
+        if job.position < self.free_slots.rank_of(spec, position):
+            position = position_of(spec, job.due_ms, woken=True)
+        if spec.keys:
+            key = next(filter(self.waiting.is_awaited, spec.keys), spec.keys[0])
+            return self.waiting.move(row, slot_list_of(spec, key), position)
+        step = self.waiting.move(row, wait_list_of(spec, None), position)
+        self.waiting.queue_shares[spec.queue].refund(step.list_name)
+        return step
 
     def throttled(self, row: LimitedRow, until_ms: int) -> list[str]:
         """Block a throttled job's keys until `until_ms`, and return the jobs admitted for those keys."""
@@ -255,8 +349,7 @@ class Admission:
         """Return a ready job of a blocked key to its wait list. If a node has the job, revoke its start permit."""
         if not ready:
             return AdmissionStep(row, ADMITTED, without_permit(row.position))
-        self._take_back(row, now_ms)
-        return self._to_head(row, now_ms)
+        return self._back_to(row, self._take_back(row, now_ms), now_ms)
 
     def admit(self, rows: Iterable[LimitedRow], now_ms: int, begun: Collection[str] = ()) -> list[AdmissionStep]:
         """Decide in order on a wait list's first jobs. Due jobs in `begun` go to the head of their next list."""
@@ -268,12 +361,12 @@ class Admission:
             if row.id in self._inside:  # it was retried before its end was processed
                 self._retried.add(row.id)
                 continue
-            if not self._fits_window(row, now_ms):
-                break
             step = self._admit_or_move(row, now_ms, had_turn=row.list_name != ADMIT_LATER, begun=row.id in begun)
             if step.list_name == row.list_name:  # no capacity for it, nor for those behind it
                 break
             steps.append(step)
+            if step.list_name != ADMITTED:
+                self._passed_on[row.list_name] = self._passed_on.get(row.list_name, 0) + 1
         else:
             if not self.waiting.lengths[ADMIT_LATER]:
                 self.waiting.later_ms = None
@@ -285,9 +378,9 @@ class Admission:
         steps = [self._admit_or_move(row, now_ms)._replace(ticket=ticket) for row, ticket in batch[:1]]
         for (before, _), (row, ticket) in pairwise(batch):
             spec = spec_of(row.key_spec)
-            self._admit_job(row, spec, PREFETCHED, now_ms)
+            step = self._admit_job(row, PREFETCHED, position_of(spec, asked_ms_of(row.position)), now_ms)
             follower = row._replace(key_spec=pack_key_spec(spec._replace(follows=before.id)))
-            steps.append(AdmissionStep(follower, ADMITTED, PREFETCHED, ticket))
+            steps.append(step._replace(row=follower, ticket=ticket))
         if len(batch) > 1:
             self.prefetch.keep_together(len(batch))
         return steps
@@ -302,49 +395,79 @@ class Admission:
         """Put a job into its serial key's wait list: by its ticket, or else behind those that came before."""
         return self.waiting.move(row, SERIAL + key, self.serial.number_of(row.id, key) or NO_TICKET + asked_ms)
 
-    def _fits_window(self, row: LimitedRow, now_ms: int) -> bool:
-        """Narrow the window for a tenant's job with keys: to take that back would break the order of its keys."""
-        spec = spec_of(row.key_spec)
-        if not spec.keys or not row.list_name.startswith(TENANT):
-            return True
-        return self._windows[spec.queue].narrow(self._slots_of(spec.queue), now_ms)
-
     def _admit_or_move(self, row: LimitedRow, now_ms: int, *, had_turn: bool = False,
                        begun: bool = False) -> AdmissionStep:
         """Admit the job, or move it to the wait list where it belongs."""
         spec = spec_of(row.key_spec)
         if spec.serial and self.serial.first_of(spec.serial) != row.id:
             return self._await_turn(row, spec.serial, row.position if row.list_name == ADMIT_LATER else now_ms)
-        position = row.position if had_turn else position_of(spec, 0 if begun else now_ms)
+        position = row.position if had_turn else position_of(spec, asked_ms_of(row.position), woken=begun)
         if spec.tenant is not None and not had_turn:
             return self.waiting.move(row, wait_list_of(spec, None), position)
+        if row.list_name.startswith(TENANT) and not self.free_slots.has_slot(spec, position):
+            return self._await_slot(row, spec, position)
         if spec.keys and not self._serves(spec.queue):
             self.reservations.drop(row.id)
             return self.waiting.move(row, RESTS + spec.queue, position)
         if stopped := self.capacity.stops.first(spec.keys, now_ms):  # a stop may last long, so reserve nothing
             self.reservations.drop(row.id)
-            wait_list = wait_list_of(spec, stopped)
-            return (AdmissionStep(row, wait_list, row.position) if wait_list == row.list_name
-                    else self.waiting.move(row, wait_list, position))
+            return self._wait_in(row, self._list_of(spec, stopped), position)
+        own = key_of_list(row.list_name)
+        for key in spec.keys if own is None else (own,):  # earlier jobs of its key and queue wait for a slot
+            if (slot_list := slot_list_of(spec, key)) in self.waiting.lengths and slot_list != row.list_name:
+                self.reservations.drop(row.id)
+                return self.waiting.move(row, slot_list, position)
         return self._try_keys(row, spec, position, now_ms)
+
+    def _wait_in(self, row: LimitedRow, wait_list: str, position: int) -> AdmissionStep:
+        """Return the step to a wait list. If the job is in that list, it stays, and so do those behind it."""
+        if wait_list == row.list_name:
+            return AdmissionStep(row, wait_list, row.position)
+        return self.waiting.move(row, wait_list, position)
+
+    def _list_of(self, spec: KeySpec, key: str | None) -> str:
+        """Return the list in which a job waits for a key: the slot list, as long as that has jobs."""
+        if key is not None and (slot_list := slot_list_of(spec, key)) in self.waiting.lengths:
+            return slot_list
+        return wait_list_of(spec, key)
+
+    def _await_slot(self, row: LimitedRow, spec: KeySpec, position: int) -> AdmissionStep:
+        """Let a job wait for a slot in a list that holds up no job which could have one."""
+        self.reservations.drop(row.id)
+        rank = self.free_slots.rank_of(spec, position)
+        if row.list_name.startswith(TENANT):
+            if self.free_slots.room(spec.queue) and rank >= self.free_slots.rank_limit(spec.queue):
+                self.waiting.defer(row, rank)
+                self.has_deferred = True
+        elif is_slot_list(row.list_name):
+            self.waiting.defer(row, rank)
+        else:
+            return self.waiting.move(row, slot_list_of(spec, key_of_list(row.list_name) or spec.keys[0]), position)
+        return AdmissionStep(row, row.list_name, row.position)
 
     def _try_keys(self, row: LimitedRow, spec: KeySpec, position: int, now_ms: int) -> AdmissionStep:
         """Admit a job if all its keys have room, or put it into the wait list of one that has none."""
         lacks = [key for key in spec.keys
                  if not self.capacity.fits(key, spec.cost(key), now_ms, self.reservations.kept(key, position))
+                 or (row.list_name.startswith(TENANT) and self.waiting.is_awaited(key))
                  or (self.waiting.has_costs(key, spec.cost(key)) and self._is_out_of_turn(row, key, position))]
+        has_slot = not _needs_slot(row, spec) or self.free_slots.has_slot(spec, position)
         if (own := key_of_list(row.list_name)) is not None and own in lacks:
             self.waiting.block(own, row)
-            follows = (key_to_hand_over(row.key_spec) is not None and not self.waiting.has_costs(own)
+            follows = (has_slot and key_to_hand_over(row.key_spec) is not None and not self.waiting.has_costs(own)
                        and self.prefetch.room(own, now_ms) > 0)
-            return (self._admit_job(row, spec, PREFETCHED, now_ms) if follows
+            return (self._admit_job(row, PREFETCHED, position, now_ms) if follows
                     else AdmissionStep(row, row.list_name, row.position))
         if lacks:
-            wait_list = wait_list_of(spec, lacks[0])
+            wait_list = self._list_of(spec, lacks[0])
             self._claim(row, spec, wait_list,
                         [key for key in lacks if not self.capacity.fits_rate(key, spec.cost(key), now_ms)])
             return self.waiting.move(row, wait_list, position)
-        return self._admit_job(row, spec, PENDING if any(map(self.capacity.has_rate, spec.keys)) else FREE, now_ms)
+        # Key and slot may never be free at once. So after missing a slot, one job takes the key and awaits the next.
+        if not has_slot and row.list_name not in self._had_slot:
+            return self._await_slot(row, spec, position)
+        self._had_slot.discard(row.list_name)
+        return self._admit_job(row, PENDING if any(map(self.capacity.has_rate, spec.keys)) else FREE, position, now_ms)
 
     def _is_out_of_turn(self, row: LimitedRow, key: str, position: int) -> bool:
         """Return whether a job would pass others under a key with costs, which can have both room and waiting jobs."""
@@ -359,17 +482,24 @@ class Admission:
         return row.list_name != blocker.list_name and (wait_list_of(spec, key) != blocker.list_name
                                                        or position > blocker.position)
 
-    def _admit_job(self, row: LimitedRow, spec: KeySpec, flags: int, now_ms: int) -> AdmissionStep:
+    def _admit_job(self, row: LimitedRow, flags: int, position: int, now_ms: int) -> AdmissionStep:
+        """Admit a job. `position` is that for a list of keys or tenants, and has the job's due time."""
+        spec = spec_of(row.key_spec)
         self.prefetch.admitted(row, spec.queue, flags, now_ms)
         if spec.serial:
             self.serial.admitted(row.id, spec.serial, now_ms)
+        if _needs_slot(row, spec):
+            self.free_slots.take(spec, from_key=not row.list_name.startswith(TENANT))
         self.reservations.drop(row.id)
         self.waiting.remove(row, admitted=True)
-        self._enter(row.id, spec, flags, row.position if row.list_name.startswith(TENANT) else None)
+        self._enter(row.id, spec, flags)
+        self._positions[row.id] = position
+        self._checks.admitted(row.id, now_ms)
         if flags == FREE or not spec.keys:
             self.plain[row.id] = LimitedRow(row.id, ADMITTED, flags, row.key_spec)
-        in_turn = row.list_name.startswith(TENANT) and self._windows[spec.queue].keeps_turn(row.id)
-        return AdmissionStep(row, ADMITTED, flags, due_ms=asked_ms_of(row.position) if in_turn else 0)
+        # Without a cluster no slots are counted, and tenants' jobs keep their turns only if they rank by admission.
+        due_ms = asked_ms_of(position) if self._has_nodes or spec.tenant is None else 0
+        return AdmissionStep(row, ADMITTED, flags, due_ms=due_ms)
 
     def _claim(self, row: LimitedRow, spec: KeySpec, wait_list: str, timed: Collection[str]) -> None:
         """Reserve the keys of a job that had its turn at one key but must now wait for another.
@@ -402,8 +532,10 @@ class Admission:
                     self.waiting.open[served] = self.waiting.open.pop(served)
                 return
             wait_lists, has_costs = self.waiting.of_key[key], self.waiting.has_costs(key)
-            room = max(0, self.capacity.room(key, now_ms)) + (0 if has_costs else self.prefetch.room(key, now_ms))
-            if (cost := self.waiting.next_cost(key)) > 1:
+            room = self._room_of(key, now_ms)
+            if not self.waiting.is_awaited(key):
+                del self.waiting.open[key]
+            elif (cost := self.waiting.next_cost(key)) > 1:
                 if self.capacity.fits(key, cost, now_ms):
                     jobs += 1
                     yield self.waiting.blockers[key].list_name, 1
@@ -419,49 +551,61 @@ class Admission:
             elif self.capacity.rate_room(key, now_ms) > 0 and not self.prefetch.wanted(key):
                 del self.waiting.open[key]
 
-    def _turns(self, now_ms: int) -> list[tuple[str, int]]:
-        """Return the next wait lists and job counts for each queue with tenants."""
+    def _room_of(self, key: str, now_ms: int) -> int:
+        """Return how many more jobs a key takes, as holders or as prefetched jobs."""
+        prefetched = 0 if self.waiting.has_costs(key) else self.prefetch.room(key, now_ms)
+        return max(0, self.capacity.room(key, now_ms)) + prefetched
+
+    def _turns(self, *, after_keys: bool) -> list[tuple[str, int]]:
+        """Return the next wait lists of tenants with job counts, of the queues where keys go first, or the others."""
         return [turn for queue, shares in self.waiting.queue_shares.items()
-                for turn in shares.turns(self.waiting.lengths, self._window_room(queue, now_ms)).items()]
+                if shares.waiting and self.free_slots.keys_go_first(queue) == after_keys
+                for turn in shares.turns(self.waiting.lengths, self._tenant_room(queue)).items()]
 
-    def _window_room(self, queue: str, now_ms: int) -> int:
-        if queue not in self._windows:
-            self._windows[queue].backlog = self._ready.get(queue, 0)
-        return self._windows[queue].room(self._slots_of(queue), now_ms)
-
-    def _slots_of(self, queue: str) -> int:
-        return self._slots.get(queue, _SLOTS)
+    def _tenant_room(self, queue: str) -> int:
+        """Return how many of a queue's jobs may be admitted from its tenants' lists."""
+        if self._slots.get(queue) == 0:
+            return 0
+        if self.free_slots.is_surveyed(queue):
+            return self.free_slots.room(queue)
+        admitted = self._of_queue.get(queue, ())
+        if self._has_nodes and queue in self._slots:  # its nodes are suspected, or its only job needs no survey
+            return 0 if admitted else 1
+        return max(0, _UNSERVED_MAX - sum(self._inside[job_id].tenant is not None for job_id in admitted))
 
     # Bookkeeping
 
-    def _to_head(self, row: LimitedRow, now_ms: int) -> AdmissionStep:
-        """Return an admitted job that could not start to the head of its wait list."""
+    def _position_of(self, row: LimitedRow) -> int:
+        """Return the position to which an admitted job returns: the head, if an earlier leader has admitted it."""
+        return self._positions.get(row.id, position_of(spec_of(row.key_spec), 0))
+
+    def _back_to(self, row: LimitedRow, position: int, now_ms: int) -> AdmissionStep:
+        """Return a job that was admitted but could not start to its wait list."""
         spec = spec_of(row.key_spec)
         if spec.serial and not spec.keys:
             return self._await_turn(row, spec.serial, now_ms)
         key = self.capacity.stops.first(spec.keys, now_ms) or next(iter(spec.keys), None)
-        return self.waiting.move(row, wait_list_of(spec, key), position_of(spec, 0))
+        return self.waiting.move(row, self._list_of(spec, key), position)
 
-    def _enter(self, job_id: str, spec: KeySpec, flags: int, position: int | None) -> None:
-        """Count a job as admitted. `position` is its position in its tenant's wait list; None if it was in another.
-
-        Jobs admitted from a key's list are outside the window, or they could use up all turns of a queue.
-        """
+    def _enter(self, job_id: str, spec: KeySpec, flags: int) -> None:
+        """Count a job as admitted."""
         self._inside[job_id] = spec
         self._of_queue.setdefault(spec.queue, set()).add(job_id)
-        if position is not None and spec.tenant is not None:
-            self._windows[spec.queue].jobs[job_id] = position
-        if flags == PREFETCHED and len(spec.keys) == 1:
+        if flags & KEYLESS:
+            self._keyless.add(job_id)
+        elif flags == PREFETCHED and len(spec.keys) == 1:
             self.prefetch.add(job_id, spec.keys[0])
-            return
-        for key in spec.keys:
-            self.capacity.hold(key, job_id, flags, spec.cost(key))
+        else:
+            for key in spec.keys:
+                self.capacity.hold(key, job_id, flags, spec.cost(key))
 
-    def _take_back(self, row: LimitedRow, now_ms: int) -> None:
-        """Release a ready job's keys. It counts as started only if a node took its permit."""
+    def _take_back(self, row: LimitedRow, now_ms: int) -> int:
+        """Release a ready job's keys, and return its position. It counts as started only if a node took its permit."""
         if row.position & USED and not row.position & UNTOUCHED:
             self.capacity.count_start(row, now_ms)
+        position = self._position_of(row)
         self._leave(row)
+        return position
 
     def _leave(self, row: LimitedRow) -> None:
         """Remove a job from the admitted ones, and release its keys."""
@@ -469,6 +613,9 @@ class Admission:
         if spec is None:
             return
         self.plain.pop(row.id, None)
+        self._positions.pop(row.id, None)
+        self._keyless.discard(row.id)
+        self._checks.left(row.id)
         if row.id in self._retried:
             self._retried.remove(row.id)
             self.waiting.later_ms = 0
@@ -478,9 +625,15 @@ class Admission:
         self._of_queue[spec.queue].remove(row.id)
         if not self._of_queue[spec.queue]:
             del self._of_queue[spec.queue]
-        if spec.queue in self._windows:
-            self._windows[spec.queue].remove(row.id)
+        self._release_keys(row.id, spec)
+
+    def _release_keys(self, job_id: str, spec: KeySpec) -> None:
         for key in spec.keys:
-            self.capacity.release(key, row.id)
+            self.capacity.release(key, job_id)
             if key in self.waiting.of_key:
                 self.waiting.open[key] = None
+
+
+def _needs_slot(row: LimitedRow, spec: KeySpec) -> bool:
+    """Return whether a waiting job is admitted only for a free slot."""
+    return spec.tenant is not None or is_slot_list(row.list_name)

@@ -27,6 +27,8 @@ A version without prefetched jobs reads this as a holder without a permit, so it
 """
 GAVE: Final = 32
 """With USED: the job has completed and passed its key to a prefetched job."""
+KEYLESS: Final = 64
+"""With USED and UNTOUCHED: the job waits for a node that defines it, and has given up its keys meanwhile."""
 AGAIN_S: Final = 1.0
 """Delay of a job flagged ASKS. Unless the leader returns it to its wait list meanwhile, it is deferred again."""
 PAUSE_MIN_S: Final = 0.05
@@ -61,4 +63,4 @@ def without_permit(flags: int) -> int:
 
 def uses_key(flags: int) -> bool:
     """Return whether an admitted job counts against its key's concurrency limit."""
-    return flags != PREFETCHED and not flags & GAVE
+    return flags != PREFETCHED and not flags & (GAVE | KEYLESS)

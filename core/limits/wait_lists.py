@@ -1,6 +1,7 @@
 """The wait lists of jobs that await admission: their names, and the position of a new job.
 
 There is a list per key, tenant in a queue, tenant under a key, serial key and inactive queue, and one for delayed jobs.
+Jobs that have waited for a slot get a *slot list* for their key and queue, so that other queues' jobs can pass them.
 The store puts a new job into its list at once, and reports only counts per list to the leader. A hundred thousand jobs
 thus make a few hundred change feed entries, and delay no others.
 """
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.caches import transient_cache
 from callboard.core.definitions.options import PRIORITY_MAX
 from callboard.core.errors import CodecError
+from callboard.core.kv.values import LIST_NAME_MAX
 from callboard.core.limits.key_spec import KeySpec, unpack_key_spec
 from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
 
@@ -24,6 +26,10 @@ SHARE: Final = f"{FOR_ADMISSION}share "
 """Prefix for a tenant under a key. The key's length, a space, the key and the tenant follow: both may have spaces."""
 _PRIORITY_MS: Final = 1 << 44
 """Larger than any timestamp, yet small enough to keep positions within 2^53, as Redis requires."""
+_WOKEN_MS: Final = _PRIORITY_MS // 2
+"""What a woken job gains in its wait list: half a priority, as in its queue. It is also larger than any timestamp."""
+_SLOT_MARK: Final = "\t"
+"""In a slot list's name, the mark between tenant and queue. No key or tenant contains it."""
 SERIAL: Final = f"{FOR_ADMISSION}serial "
 """Prefix for a serial key, which follows it."""
 NO_TICKET: Final = _PRIORITY_MS
@@ -72,6 +78,22 @@ def wait_list_of(spec: KeySpec, key: str | None) -> str:
     return f"{TENANT}{spec.queue} {spec.tenant.name if spec.tenant else ''}"
 
 
+def slot_list_of(spec: KeySpec, key: str) -> str:
+    """Return the list in which a job waits for both a key and a slot. Older leaders take it for a tenant's list."""
+    tenant = spec.tenant.name if spec.tenant else ""
+    return f"{SHARE}{len(key)} {key}{tenant}{_SLOT_MARK}{spec.queue}"[:LIST_NAME_MAX]
+
+
+def queue_of_slot_list(wait_list: str) -> str:
+    """Return the queue of a slot list."""
+    return wait_list.partition(_SLOT_MARK)[2]
+
+
+def is_slot_list(wait_list: str) -> bool:
+    """Return whether the jobs of a wait list wait for both a key and a slot."""
+    return _SLOT_MARK in wait_list
+
+
 @transient_cache
 def key_of_list(wait_list: str) -> str | None:
     """Return the key that a wait list belongs to, if any."""
@@ -89,7 +111,9 @@ def tenant_of_list(wait_list: str) -> str | None:
 def tenant_under_key(wait_list: str) -> str | None:
     """Return the tenant whose wait list under a key this is, if it is one."""
     key = key_of_list(wait_list) if wait_list.startswith(SHARE) else None
-    return None if key is None else wait_list[len(SHARE):].partition(" ")[2][len(key):]
+    if key is None:
+        return None
+    return wait_list[len(SHARE):].partition(" ")[2][len(key):].partition(_SLOT_MARK)[0] or None
 
 
 def queue_of_list(wait_list: str) -> str:
@@ -102,14 +126,20 @@ def resting_queue(wait_list: str) -> str | None:
     return wait_list.removeprefix(RESTS) if wait_list.startswith(RESTS) else None
 
 
-def position_of(spec: KeySpec, asked_ms: int) -> int:
-    """Return a job's position in its wait list, lowest first: by priority, then by arrival time."""
-    return (PRIORITY_MAX - spec.priority) * _PRIORITY_MS + asked_ms
+def position_of(spec: KeySpec, asked_ms: int, *, woken: bool = False) -> int:
+    """Return a job's position in its wait list, lowest first: by priority, then woken jobs, then by due time."""
+    position = (PRIORITY_MAX - spec.priority) * _PRIORITY_MS + asked_ms
+    return position - _WOKEN_MS if woken and position >= _WOKEN_MS else position
 
 
 def asked_ms_of(position: int) -> int:
-    """Return the arrival time in a position; 0 for a job that was admitted and returned to the head."""
-    return position % _PRIORITY_MS
+    """Return the due time in a position; 0 for a job that returned to the head, and whose due time is unknown."""
+    return position % _WOKEN_MS
+
+
+def has_woken(position: int) -> bool:
+    """Return whether a position is that of a woken job."""
+    return position % _PRIORITY_MS >= _WOKEN_MS
 
 
 @transient_cache

@@ -8,7 +8,14 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.limits.key_capacity import BATCH, RateWindow, limit_of, needed
 from callboard.core.limits.stops import Stops, describe_stop
-from callboard.core.limits.wait_lists import key_of_list, resting_queue, serial_of_list, tenant_of_list
+from callboard.core.limits.wait_lists import (
+    is_slot_list,
+    key_of_list,
+    queue_of_slot_list,
+    resting_queue,
+    serial_of_list,
+    tenant_of_list,
+)
 from callboard.core.storage.wait_lists import ADMIT_LATER
 from callboard.core.text.printable import span
 
@@ -125,8 +132,8 @@ def _explain_unstopped(where: WaitingJob, now_ms: int, *, hints: bool) -> tuple[
         return "serial", f"{describe_turn(serial, where.turn)}; {before}"
     tenant = tenant_of_list(wait_list)
     if tenant is not None:
-        return "tenant", (f"it waits for the turn of tenant {tenant}: the tenants of a queue have equal shares of it, "
-                          f"or shares by their weights; {before}")
+        return "tenant", (f"it waits for the turn of tenant {tenant} at a free slot: the tenants of a queue have equal "
+                          f"shares of it, or shares by their weights; {before}")
     key = key_of_list(wait_list)
     if key is None:
         return "next", f"it waits, without its keys, until queue {resting_queue(wait_list)} runs jobs again; {before}"
@@ -143,6 +150,9 @@ def _explain_key(key: str, where: WaitingJob, now_ms: int, *, hints: bool) -> st
     hint = f"; `callboard limit --key {shlex.quote(key)} --running N` changes that" * hints
     if 0 in {limit.running, limit.rate}:
         return f"key {key} lets no job start, because its limit is 0{hint}"
+    if is_slot_list(where.wait_list):
+        return (f"it needs a free slot in queue {queue_of_slot_list(where.wait_list)} and capacity under key {key} "
+                f"({describe_limit(limit)}) together, and holds neither while it waits")
     if max(where.cost, where.first_cost, where.others_cost) > 1:
         return _explain_cost(key, where, limit, spent, now_ms)
     if limit.rate is not None and spent.room(limit, now_ms) == 0:

@@ -5,8 +5,10 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections import Counter
 from heapq import heappop, heappush
+from math import inf, nextafter
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.limits.deferred_lists import DeferredLists, FirstJob
 from callboard.core.limits.wait_lists import (
     KEY,
     RESTS,
@@ -51,6 +53,11 @@ class FairShares:
         self._horizon = 0.0  # the virtual time of the last planned turn
 
     @property
+    def only_list(self) -> str | None:
+        """The wait list that has jobs, if there is exactly one."""
+        return self._order[0][1] if len(self._order) == 1 else None
+
+    @property
     def waiting(self) -> bool:
         """True if any wait list has jobs."""
         return bool(self._order)
@@ -81,6 +88,18 @@ class FairShares:
         if found:
             del self._order[at]
         return found
+
+    def usage_of(self, wait_list: str) -> float:
+        """Return how much a wait list was served for its weight."""
+        return self._usage.get(wait_list, 0.0)
+
+    def refund(self, wait_list: str) -> None:
+        """Return an unused turn to a wait list. It stays behind any new list, however many turns it gets back."""
+        waits = self._unlist(wait_list)
+        refunded = self.usage_of(wait_list) - 1 / self._weights.get(wait_list, 1.0)
+        self._usage[wait_list] = max(refunded, nextafter(self._now, inf))
+        if waits:
+            insort(self._order, (self._usage[wait_list], wait_list))
 
     def is_next(self, wait_list: str) -> bool:
         """Return whether no active wait list was served less."""
@@ -135,6 +154,7 @@ class WaitingJobs:
         self.inactive: dict[str, None] = {}  # the wait lists of inactive queues
         self.queue_shares: dict[str, FairShares] = {}
         self.key_shares: dict[str, FairShares] = {}
+        self.deferred = DeferredLists()
         self.blockers: dict[str, LimitedRow] = {}
         """By key, the job whose turn it is, but whose cost does not fit yet. Cheaper jobs must not pass it."""
         self._blocked_keys: dict[str, str] = {}  # by job
@@ -232,9 +252,48 @@ class WaitingJobs:
             self._serial.joined(key)
         elif wait_list not in self.lengths:
             self._begin(wait_list)
+        elif wait_list in self.deferred:
+            if position < self.deferred.first_jobs[wait_list].position:
+                self.resume(wait_list)
         else:
             self._unblock_list(wait_list, position + 1)
         self.lengths[wait_list] += jobs
+
+    def defer(self, row: LimitedRow, rank: int) -> None:
+        """Take a list of a tenant or a key out of the turns, until the queue has a slot for its first job."""
+        if row.list_name in self.lengths:
+            self._unblock_list(row.list_name)
+            self._shares_of(row.list_name).ends(row.list_name)
+            self.deferred.add(row.list_name, FirstJob(spec_of(row.key_spec).queue, rank, row.position))
+
+    def resume(self, wait_list: str) -> None:
+        """Let a deferred list take turns again."""
+        self.deferred.remove(wait_list)
+        self._shares_of(wait_list).begins(wait_list)
+        if (key := key_of_list(wait_list)) is not None:
+            self.open[key] = None
+
+    def least_served(self, wait_list: str, rank_limit: float) -> str:
+        """Return the deferred list with the next turn, of those with this list's key and queue that rank in time."""
+        first_jobs, shares = self.deferred.first_jobs, self._shares_of(wait_list)
+        queue = first_jobs[wait_list].queue
+        siblings = [one for one in self.of_key[key_of_list(wait_list) or ""]
+                    if one in first_jobs and first_jobs[one].queue == queue and first_jobs[one].rank < rank_limit]
+        return min(siblings, key=shares.usage_of)
+
+    def _shares_of(self, wait_list: str) -> FairShares:
+        key = key_of_list(wait_list)
+        return self.queue_shares[queue_of_list(wait_list)] if key is None else self.key_shares[key]
+
+    def is_awaited(self, key: str) -> bool:
+        """Return whether jobs wait for a key, other than those that are known to have no slot."""
+        return key in self.key_shares and self.key_shares[key].waiting
+
+    @property
+    def queues_awaited(self) -> list[str]:
+        """The queues for whose slots jobs wait in a tenant's list, or in a deferred one."""
+        with_tenants = [queue for queue, shares in self.queue_shares.items() if shares.waiting]
+        return list(dict.fromkeys((*with_tenants, *self.deferred.queues)))
 
     def _begin(self, wait_list: str) -> None:
         """Register a wait list that is no longer empty."""
@@ -252,6 +311,7 @@ class WaitingJobs:
         if self.lengths.pop(wait_list, None) is None:
             return
         self.inactive.pop(wait_list, None)
+        self.deferred.remove(wait_list)
         if wait_list.startswith(TENANT):
             self.queue_shares[queue_of_list(wait_list)].ends(wait_list)
         elif (key := serial_of_list(wait_list)) is not None:

@@ -36,18 +36,16 @@ def concerns_workflows(job_id: str, was: JobState | None, to: JobState, *, flow:
     return (flow or MEMBER in job_id) and ((was in _OVER) is not (to in _OVER) or to is JobState.FORGOTTEN)
 
 
-def concerns_admission(was: JobState | None, to: JobState, due_ms: int) -> bool:
+def concerns_admission(was: JobState | None, to: JobState) -> bool:
     """Return True if admission control needs this change of a limited job, which may no longer need its keys.
 
-    An unroutable job keeps its keys, since it goes straight to a node later. A job in a wait list holds nothing, but
-    its end makes the leader count again.
+    A job in a wait list holds nothing, but its end makes the leader count again.
 
     Args:
         was: Its previous state, or None if it is being pushed.
         to: Its new state.
-        due_ms: Its new due time, or 0 for none.
     """
-    return (to in _OVER and was not in _OVER) or (to is JobState.DELAYED and was is JobState.RUNNING and due_ms != 0)
+    return (to in _OVER and was not in _OVER) or (to is JobState.DELAYED and was is JobState.RUNNING)
 
 
 def flows_in(feed: Iterable[JobChange]) -> Iterator[str]:

@@ -10,7 +10,6 @@ from callboard.core.limits.admission import Admission
 from callboard.core.limits.key_capacity import KeyCapacity, RateWindow
 from callboard.core.limits.permits import Start
 from callboard.core.limits.wait_lists import KEY, TENANT
-from callboard.core.limits.window import AHEAD
 from callboard.core.records import ADMITTED, JobState
 
 
@@ -44,8 +43,8 @@ def what_waits_for_a_key_holds_up_others(patch):
 
 
 def tenants_come_in_the_order_of_their_names(patch):
-    patch(Admission, "_turns", lambda self, _now_ms: [
-        (name, AHEAD * self._slots_of("b")) for name in sorted(self.waiting.lengths) if name.startswith(TENANT)][:1])
+    patch(Admission, "_turns", lambda self, after_keys: [] if after_keys else [
+        (name, 10) for name in sorted(self.waiting.lengths) if name.startswith(TENANT)][:1])
 
 
 def a_rate_counts_nothing(patch):

@@ -382,20 +382,18 @@ def test_tenants_and_a_backlog_of_later_jobs_share_the_queue(rig: Rig, leader: L
     rig.clock.advance(0.001)
     rig.push(*(f"p{number}" for number in range(10)))
     for _ in range(26):
-        leader.admission_control.plan(rig.store.survey(rig.epoch, 100), lambda _: Plan())
         one = rig.run_one(session)
         ran += one.id[0]
         rig.clock.advance(1.0)
         rig.succeed(session, one)
         leader.settle()
-    assert ran == "t" * 12 + "p" * 10 + "t" * 4
+    assert ran == "t" + "tp" * 10 + "t" * 5
 
 
 def test_the_first_tenant_of_a_queue_with_a_backlog_keeps_its_turn_when_the_leader_is_late(rig: Rig, leader: Leader):
     session, ran = rig.node(capacity=1), []
     leader.settle()
     rig.push("earlier")
-    leader.admission_control.plan(rig.store.survey(rig.epoch, 100), lambda _: Plan())
     for jobs in (limited("tenant", keys=(), tenant="acme"), [job("later")], []):
         rig.clock.advance(0.01)
         rig.store.push(jobs)
@@ -403,6 +401,7 @@ def test_the_first_tenant_of_a_queue_with_a_backlog_keeps_its_turn_when_the_lead
     for _ in range(3):
         ran.append(rig.run_one(session))
         rig.succeed(session, ran[-1])
+        leader.settle()
     assert [one.id for one in ran] == ["earlier", "tenant", "later"]
 
 

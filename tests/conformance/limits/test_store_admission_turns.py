@@ -1,25 +1,23 @@
-"""Admission order and the cost of a round: woken jobs, the tenants' window, and reads of wait lists."""
+"""Admission order and the cost of a round: woken jobs, and reads of wait lists."""
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import TYPE_CHECKING
 
 import pytest
 from admissionkit import Leader, limited
 from durable_rig import Days
-from storekit import held
 
 import callboard
 from callboard.actors.leader.admission import CHECK_S
 from callboard.core.kv.values import Change
-from callboard.core.records import JobState, Outcome, OutcomeKind, PoolReport, QueueShare
+from callboard.core.records import JobState, PoolReport, QueueShare
 
 if TYPE_CHECKING:
     from storekit import Rig
 
 DONE: list[str] = []
-TWO_SLOTS = (PoolReport("q", (QueueShare("q"),), 2, 1_000),)
+TWO_SLOTS = (PoolReport("q", (QueueShare("q"),), 2, 2),)
 
 
 @callboard.job(name="turns.work")
@@ -95,62 +93,3 @@ def push(rig: Rig, tenant: str, jobs: int) -> None:
 
 def ready(rig: Rig) -> list[str]:
     return sorted(one.id for one in rig.store.jobs(JobState.READY, "q", 1_000))
-
-
-class Rounds(Leader):
-    """A leader, and a node that runs all that is ready."""
-
-    def __init__(self, rig: Rig) -> None:
-        super().__init__(rig)
-        self.session = rig.node()
-        rig.store.report(self.session, TWO_SLOTS)
-
-    def run(self, rounds: int, each_s: float) -> list[int]:
-        """Return how many jobs each round had."""
-        rig, sizes = self.rig, []
-        self.settle()
-        for _ in range(rounds):
-            sizes.append(len(ready(rig)))
-            jobs = rig.run(self.session, sizes[-1])
-            rig.clock.advance(each_s)
-            rig.store.finish(self.session, [Outcome(held(job), OutcomeKind.COMPLETED) for job in jobs])
-            self.settle()
-        return sizes
-
-
-@pytest.mark.parametrize(("each_s", "times"), [(0.01, [1, 1, 2, 4]), (0.3, [1, 1, 1, 1])])
-def test_the_window_grows_with_brief_jobs_only_and_is_shared_equally(rig: Rig, each_s, times):
-    push(rig, "a", 100)
-    push(rig, "b", 100)
-    sizes = Rounds(rig).run(4, each_s)
-    assert [size / sizes[0] for size in sizes] == times
-    shares = Counter(job_id[0] for job_id in ready(rig))
-    assert shares["a"] == shares["b"] > 0
-
-
-@pytest.mark.parametrize("who", ["the same leader", "a new one"])
-def test_jobs_that_turn_slow_go_back_in_their_order_and_hold_up_no_other_tenant(rig: Rig, who):
-    push(rig, "a", 200)
-    leader = Rounds(rig)
-    least = leader.run(4, 0.01)[0]
-    wide = ready(rig)
-    if who == "a new one":
-        leader.admission_control.begin()
-    push(rig, "b", 1)
-    leader.settle()
-    rig.clock.advance(leader.admission_control.next_s)
-    leader.settle()
-    assert ready(rig) == wide[:least] != wide
-    leader.run(1, 5.0)
-    assert ready(rig) == [*wide[least : 2 * least - 1], "b000"]
-
-
-def test_jobs_with_keys_narrow_the_window_and_have_their_share(rig: Rig):
-    push(rig, "a", 300)
-    leader = Rounds(rig)
-    least = leader.run(4, 0.01)[0]
-    rig.store.push([one for n in range(60) for one in limited(f"b{n}", keys=(f"k{n}",), tenant="b")])
-    leader.run(1, 0.01)
-    assert sum(job_id[0] == "b" for job_id in ready(rig)) <= least
-    leader.run(1, 0.01)
-    assert [job_id[0] for job_id in ready(rig)] == ["b"] * least

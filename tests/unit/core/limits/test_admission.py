@@ -28,7 +28,7 @@ class Place:
         self.now_ms = 1_000_000
         self.began = []
         self.instants = []
-        self.slots = {"q": 5}
+        self.slots = {"q": 10}
 
     def push(self, *job_ids, priority=0, queue="q", keys=(), tenant=None):
         costs = tuple(keys.items()) if isinstance(keys, dict) else ()
@@ -71,6 +71,8 @@ class Place:
 
     def go_on(self):
         for _ in range(1_000):
+            busy = Counter(unpack_key_spec(row.key_spec).queue for row in self.rows.values() if row.list_name == ADMITTED)
+            self.admission.free_slots.begin_round({queue: n - busy[queue] for queue, n in self.slots.items()}, {})
             wanted = self.admission.wants(self.now_ms, self.slots)
             steps = []
             for line, count in wanted:
@@ -416,15 +418,6 @@ def test_round_skips_keys_that_are_still_full(monkeypatch):
     assert (place.began[-1], asked) == ("b2", {"b"})
 
 
-def test_window_grows_again_once_a_job_with_keys_is_admitted():
-    place = Place()
-    place.push("keyed", keys=["k"], tenant="a")
-    place.push(*map(str, range(100)), tenant="b")
-    for _ in range(3):
-        place.end(*place.running())
-    assert len(place.running()) == 40
-
-
 # Costs
 
 @pytest.mark.parametrize("tenants", [(None, None), ("a", "a"), ("a", "b"), (None, "b")])
@@ -482,6 +475,7 @@ def test_costly_job_blocks_only_while_it_is_first(event):
 @pytest.mark.parametrize("costs", [(100, 10), (10, 100), (1, 50)])
 def test_tenants_share_a_key_by_cost(costs):
     place = Place(gpu=KeyLimit(running=200))
+    place.slots = {"q": 200}
     place.push("first", keys={"gpu": 200})
     for cost in costs:
         place.push(*(f"{cost} {number}" for number in range(700 // cost)), keys={"gpu": cost}, tenant=str(cost))

@@ -1,0 +1,124 @@
+"""The free slots for which a round admits jobs, and the ready jobs that compete for them.
+
+A tenant's job is admitted only if it would be assigned at once. So each slot goes to the tenant whose turn it is when
+the slot becomes free, and no admitted job stands in a later tenant's way. A slot counts as free here if its pool has
+capacity for another job: that includes what the pool prefetches for slots that are about to be free.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import Counter
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.limits.wait_lists import asked_ms_of, has_woken
+from callboard.core.storage.placement import AGING_STRICT_S, rank, woken_rank
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from callboard.core.limits.key_spec import KeySpec
+    from callboard.core.records import Survey, Waiter
+
+FREE_MAX: Final = 1_000
+"""The most slots of a queue that one round fills."""
+
+
+def free_slots(survey: Survey) -> dict[str, int]:
+    """Return how many more jobs the pools take of each queue that they serve. A shared pool counts for each."""
+    free: Counter[str] = Counter()
+    for view in survey.sessions:
+        for pool in view.pools:
+            room = 0 if view.draining else max(0, pool.report.capacity - pool.held)
+            for share in pool.report.queues:
+                free[share.queue] += room
+    return {queue: min(slots, FREE_MAX) for queue, slots in free.items()}
+
+
+class FreeSlots:
+    """One round's account of free slots. Between rounds it remembers whose turn is next in each queue."""
+
+    def __init__(self) -> None:
+        """Start without a survey."""
+        self.aging_s: Mapping[str, float] = {}
+        """The aging of the queues that have one."""
+        self._free: Mapping[str, int] = {}
+        self._ready: Mapping[str, Sequence[Waiter]] = {}
+        self._taken: Counter[str] = Counter()
+        self._by_tenants: Counter[str] = Counter()
+        self._passed: dict[str, str] = {}  # by queue: the first ready job when a tenant's job last went ahead of it
+        self._owed: set[str] = set()  # queues where that job still waits, and so gets an odd slot
+        self._keys_next: set[str] = set()
+
+    def begin_round(self, free: Mapping[str, int], ready: Mapping[str, Sequence[Waiter]]) -> None:
+        """Record each surveyed queue's free slots, and up to as many of its first ready jobs."""
+        self._free, self._ready = free, ready
+        self._taken.clear()
+        self._by_tenants.clear()
+        self._owed = {queue for queue, jobs in ready.items() if jobs and jobs[0].id == self._passed.get(queue)}
+
+    def is_surveyed(self, queue: str) -> bool:
+        """Return whether this round knows the queue's free slots."""
+        return queue in self._free
+
+    def room(self, queue: str) -> int:
+        """Return the free slots that this round has admitted no job for."""
+        return max(0, self._free.get(queue, 0) - self._taken[queue])
+
+    def rank_of(self, spec: KeySpec, position: int) -> int:
+        """Return the rank that a job at this position of a wait list will have in its queue."""
+        due_ms, aging_s = asked_ms_of(position), self.aging_s.get(spec.queue, AGING_STRICT_S)
+        if has_woken(position):
+            return woken_rank(spec.priority, due_ms, due_ms, aging_s)
+        return rank(spec.priority, due_ms, aging_s)
+
+    def rank_limit(self, queue: str) -> float:
+        """Return the rank before which a job gets one of the remaining slots; ready jobs fill them from there on."""
+        room, ready = self.room(queue), self._ready.get(queue, ())
+        if not room:
+            return -inf
+        return ready[room - 1].position if len(ready) >= room else inf
+
+    def has_slot(self, spec: KeySpec, position: int) -> bool:
+        """Return whether a job that is admitted now gets a slot. Without a survey that is assumed."""
+        if not self.is_surveyed(spec.queue):
+            return True
+        job_rank = self.rank_of(spec, position)
+        if job_rank >= self.rank_limit(spec.queue):
+            return False
+        return spec.tenant is None or self._is_tenants_turn(spec.queue, job_rank - asked_ms_of(position))
+
+    def _is_tenants_turn(self, queue: str, priority_offset: int) -> bool:
+        """Leave half of the slots to ready jobs, however new, unless their priority is lower.
+
+        Otherwise one tenant's backlog would hold up all later jobs that have no tenant.
+        """
+        ready, free = self._ready.get(queue, ()), self._free[queue]
+        rivals = bisect_right(ready, priority_offset, key=lambda job: job.position - job.due_ms)
+        half = (free + (queue in self._owed)) // 2
+        return self._by_tenants[queue] < free - min(rivals, half)
+
+    def take(self, spec: KeySpec, *, from_key: bool) -> None:
+        """Count a job that was admitted for a free slot, from a key's wait list or from its tenant's."""
+        queue = spec.queue
+        if not self.is_surveyed(queue):
+            return
+        self._taken[queue] += 1
+        if spec.tenant is not None:
+            self._by_tenants[queue] += 1
+            if ready := self._ready.get(queue):
+                self._passed[queue] = ready[0].id
+        if from_key:
+            self._keys_next.discard(queue)
+        else:
+            self._keys_next.add(queue)
+
+    def keys_go_first(self, queue: str) -> bool:
+        """Return whether the wait lists of keys get the queue's next slots before those of tenants. They take turns."""
+        return queue in self._keys_next
+
+    def forget(self, queue: str) -> None:
+        """Forget a queue that has no waiting jobs."""
+        self._passed.pop(queue, None)
+        self._keys_next.discard(queue)
