@@ -341,7 +341,7 @@ class AdmissionControl:
         steps: list[AdmissionStep] = []
         for part in in_parts(rows, RECORDS_MAX):
             jobs = {job.id: job for job in self._store.records([row.id for row in part])}
-            steps += [step for row in part if row.id in jobs and (step := admission.withdraw(row, jobs[row.id], now_ms))]
+            steps += filter(None, (admission.withdraw(row, jobs[row.id], now_ms) for row in part if row.id in jobs))
         return steps
 
     def _stop(self, admission: Admission, job_ids: set[str], decided: Sequence[AdmissionStep],

@@ -318,6 +318,8 @@ class Admission:
             self._keyless.add(row.id)
             self.plain.pop(row.id, None)
             return AdmissionStep(row, ADMITTED, KEYLESS | USED | UNTOUCHED)
+        if any(self.prefetch.would_overtake(key, row.id) for key in spec.keys):
+            return None
         if not can_be_withdrawn(job) or job.position <= self.free_slots.rank_limit(spec.queue):
             return None
         self._take_back(row, now_ms)
@@ -406,24 +408,25 @@ class Admission:
             return self.waiting.move(row, wait_list_of(spec, None), position)
         if row.list_name.startswith(TENANT) and not self.free_slots.has_slot(spec, position):
             return self._await_slot(row, spec, position)
-        if spec.keys and not self._serves(spec.queue):
-            self.reservations.drop(row.id)
-            return self.waiting.move(row, RESTS + spec.queue, position)
-        if stopped := self.capacity.stops.first(spec.keys, now_ms):  # a stop may last long, so reserve nothing
-            self.reservations.drop(row.id)
-            return self._wait_in(row, self._list_of(spec, stopped), position)
-        own = key_of_list(row.list_name)
-        for key in spec.keys if own is None else (own,):  # earlier jobs of its key and queue wait for a slot
-            if (slot_list := slot_list_of(spec, key)) in self.waiting.lengths and slot_list != row.list_name:
-                self.reservations.drop(row.id)
-                return self.waiting.move(row, slot_list, position)
-        return self._try_keys(row, spec, position, now_ms)
-
-    def _wait_in(self, row: LimitedRow, wait_list: str, position: int) -> AdmissionStep:
-        """Return the step to a wait list. If the job is in that list, it stays, and so do those behind it."""
+        wait_list = self._list_before_keys(row, spec, now_ms) if spec.keys else None
+        if wait_list is None:
+            return self._try_keys(row, spec, position, now_ms)
+        self.reservations.drop(row.id)  # the wait may be long
         if wait_list == row.list_name:
             return AdmissionStep(row, wait_list, row.position)
         return self.waiting.move(row, wait_list, position)
+
+    def _list_before_keys(self, row: LimitedRow, spec: KeySpec, now_ms: int) -> str | None:
+        """Return the list in which a job must wait whatever capacity its keys have, if any."""
+        if not self._serves(spec.queue):
+            return RESTS + spec.queue
+        if stopped := self.capacity.stops.first(spec.keys, now_ms):
+            return self._list_of(spec, stopped)
+        own = key_of_list(row.list_name)
+        for key in spec.keys if own is None else (own,):  # earlier jobs of its key and queue may wait for a slot
+            if (slot_list := slot_list_of(spec, key)) in self.waiting.lengths and slot_list != row.list_name:
+                return slot_list
+        return None
 
     def _list_of(self, spec: KeySpec, key: str | None) -> str:
         """Return the list in which a job waits for a key: the slot list, as long as that has jobs."""
@@ -533,9 +536,7 @@ class Admission:
                 return
             wait_lists, has_costs = self.waiting.of_key[key], self.waiting.has_costs(key)
             room = self._room_of(key, now_ms)
-            if not self.waiting.is_awaited(key):
-                del self.waiting.open[key]
-            elif (cost := self.waiting.next_cost(key)) > 1:
+            if (cost := self.waiting.next_cost(key)) > 1:
                 if self.capacity.fits(key, cost, now_ms):
                     jobs += 1
                     yield self.waiting.blockers[key].list_name, 1
@@ -630,8 +631,7 @@ class Admission:
     def _release_keys(self, job_id: str, spec: KeySpec) -> None:
         for key in spec.keys:
             self.capacity.release(key, job_id)
-            if key in self.waiting.of_key:
-                self.waiting.open[key] = None
+            self.waiting.reopen(key)
 
 
 def _needs_slot(row: LimitedRow, spec: KeySpec) -> bool:

@@ -61,7 +61,7 @@ class HolderChecks:
         self._rerouted_ms[job_id] = now_ms + REROUTE_MAX_MS
 
     def awaits_reroute(self, job_id: str, now_ms: int) -> bool:
-        """Return whether an unroutable job keeps its keys for now. Otherwise it could never reach its node with them."""
+        """Return whether an unroutable job keeps its keys for now, so that it can reach its node with them."""
         return now_ms < self._rerouted_ms.get(job_id, 0)
 
     def due(self, is_awaited: Callable[[str], bool], now_ms: int) -> list[str]:

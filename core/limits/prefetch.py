@@ -13,7 +13,8 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.caches import transient_cache
-from callboard.core.limits.permits import ASKS, FREE, PREFETCHED
+from callboard.core.limits.handover import PATIENCE_S
+from callboard.core.limits.permits import ASKS, FREE, PREFETCHED, USED
 from callboard.core.limits.wait_lists import spec_of
 from callboard.core.records import ADMITTED, AdmissionStep, Assignment, JobState, LimitedRow, SessionId
 
@@ -27,6 +28,8 @@ BRIEF_MS: Final = 1_000
 """Bound of a short job, from admission until its end is processed, including its wait as a prefetched job."""
 PREFETCHED_MAX: Final = 1_000
 """Maximum prefetched jobs across all keys. The leader reads their entries in every round."""
+_PROMOTE_MAX_MS: Final = round(PATIENCE_S * 1000) - 500
+"""Under a limit of 1, the age up to which a prefetched job gets its key. An older one may be leaving its node."""
 Pool = tuple[SessionId, str]
 
 _LEVEL_MAX: Final = 2
@@ -54,6 +57,7 @@ class KeyPrefetch:
         self._of_key: dict[str, dict[str, None]] = {}  # in order of admission
         self._wanted: dict[str, int] = {}
         self._since_ms: dict[str, int] = {}
+        self._returning: dict[str, str] = {}  # the keys of prefetched jobs on their way back to the wait list, by job
 
     @property
     def ids(self) -> Collection[str]:
@@ -98,6 +102,7 @@ class KeyPrefetch:
         """Forget a job that is no longer admitted."""
         self.remove(job_id)
         self._since_ms.pop(job_id, None)
+        self._returning.pop(job_id, None)
         self._routing.left(job_id)
 
     def want(self, key: str, jobs: int) -> None:
@@ -131,23 +136,40 @@ class KeyPrefetch:
         for row in rows:
             if row.position != PREFETCHED and (key := self.remove(row.id)) is not None:
                 self._capacity.hold(key, row.id, FREE)
+                if row.position & ASKS:
+                    self._returning[row.id] = key
 
     def promote(self, rows: Mapping[str, LimitedRow], now_ms: int) -> list[AdmissionStep]:
         """Give the oldest prefetched jobs any free key capacity that no node has handed over."""
-        steps = [AdmissionStep(rows[job_id], ADMITTED, FREE) for key in self.keys if not self._capacity.has_rate(key)
+        steps = [AdmissionStep(rows[job_id], ADMITTED, self._flags_for_promotion(job_id, key, now_ms))
+                 for key in self.keys if not self._capacity.has_rate(key)
                  for job_id in islice(self.of(key), max(0, self._capacity.room(key, now_ms))) if job_id in rows]
         self.taken_over(step.row._replace(position=step.position) for step in steps)
         return steps
 
+    def _flags_for_promotion(self, job_id: str, key: str, now_ms: int) -> int:
+        """Give a job its key, or send it back if it might lose its place to a later job by leaving with the key."""
+        is_late = now_ms - self._since_ms.get(job_id, 0) >= _PROMOTE_MAX_MS
+        return USED | ASKS if is_late and self._keeps_order(key) else FREE
+
+    def _keeps_order(self, key: str) -> bool:
+        return self._capacity.limit(key).running == 1
+
+    def would_overtake(self, key: str, job_id: str) -> bool:
+        """Return whether a prefetched job would pass this holder if that gave up a key whose jobs run in order."""
+        return bool(self.of(key)) and job_id not in self._keys and self._keeps_order(key)
+
     def maximum(self, key: str, now_ms: int) -> int:
-        """Return a key's prefetch limit: 0 while over its limit, and, to keep order, for a rate or limit of 1."""
+        """Return a key's prefetch limit: its concurrency limit, or 0 under a rate or while it is over its limit."""
         running = self._capacity.limit(key).running or 0
-        fits = running > 1 and not self._capacity.has_rate(key) and self._capacity.rate_room(key, now_ms) > 0
+        fits = not self._capacity.has_rate(key) and self._capacity.rate_room(key, now_ms) > 0
         return running if self._enabled and fits and self._capacity.room(key, now_ms) >= 0 else 0
 
     def room(self, key: str, now_ms: int) -> int:
         """Return how many more prefetched jobs a key may get: 0 while it is reserved, or it would never become free."""
         if not self.wanted(key) or self._reservations.any_of(key) or self._capacity.rate_room(key, now_ms) <= 0:
+            return 0
+        if key in self._returning.values():  # a later job must not pass it
             return 0
         return max(0, min(self.wanted(key) - len(self.of(key)), PREFETCHED_MAX - len(self._keys)))
 

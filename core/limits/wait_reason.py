@@ -150,14 +150,18 @@ def _explain_key(key: str, where: WaitingJob, now_ms: int, *, hints: bool) -> st
     hint = f"; `callboard limit --key {shlex.quote(key)} --running N` changes that" * hints
     if 0 in {limit.running, limit.rate}:
         return f"key {key} lets no job start, because its limit is 0{hint}"
-    if is_slot_list(where.wait_list):
-        return (f"it needs a free slot in queue {queue_of_slot_list(where.wait_list)} and capacity under key {key} "
-                f"({describe_limit(limit)}) together, and holds neither while it waits")
     if max(where.cost, where.first_cost, where.others_cost) > 1:
         return _explain_cost(key, where, limit, spent, now_ms)
     if limit.rate is not None and spent.room(limit, now_ms) == 0:
         return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s; the next one begins in "
                 f"{span(max(0, spent.next_ms(now_ms) - now_ms))}")
+    return _explain_capacity(key, where, limit, hint)
+
+
+def _explain_capacity(key: str, where: WaitingJob, limit: KeyLimit, hint: str) -> str:
+    if is_slot_list(where.wait_list):
+        return (f"it needs a free slot in queue {queue_of_slot_list(where.wait_list)} and capacity under key {key} "
+                f"({describe_limit(limit)}) together, and holds neither while it waits")
     if limit.rate is not None:
         running = "" if limit.running is None else f", and {limit.running:,} run at once"
         return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s{running}; admitted jobs use that "

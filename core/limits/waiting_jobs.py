@@ -197,7 +197,7 @@ class WaitingJobs:
         """Reopen the key that is kept for a job, if any."""
         if (key := self._blocked_keys.pop(job_id, None)) is not None:
             del self.blockers[key]
-            self.open[key] = None
+            self.reopen(key)
 
     def _unblock_list(self, wait_list: str, position: int = 0) -> bool:
         """Reopen a key that is kept for a job of this list at or behind `position`, and return whether one was."""
@@ -265,6 +265,7 @@ class WaitingJobs:
             self._unblock_list(row.list_name)
             self._shares_of(row.list_name).ends(row.list_name)
             self.deferred.add(row.list_name, FirstJob(spec_of(row.key_spec).queue, rank, row.position))
+            self._close_if_deferred(key_of_list(row.list_name))
 
     def resume(self, wait_list: str) -> None:
         """Let a deferred list take turns again."""
@@ -284,6 +285,15 @@ class WaitingJobs:
     def _shares_of(self, wait_list: str) -> FairShares:
         key = key_of_list(wait_list)
         return self.queue_shares[queue_of_list(wait_list)] if key is None else self.key_shares[key]
+
+    def reopen(self, key: str) -> None:
+        """Have a key's lists read again, if any of them takes turns."""
+        if self.is_awaited(key):
+            self.open[key] = None
+
+    def _close_if_deferred(self, key: str | None) -> None:
+        if key is not None and not self.is_awaited(key):
+            self.open.pop(key, None)
 
     def is_awaited(self, key: str) -> bool:
         """Return whether jobs wait for a key, other than those that are known to have no slot."""
@@ -322,8 +332,8 @@ class WaitingJobs:
             self.key_shares[key].ends(wait_list)
             if not self.of_key[key]:
                 del self.of_key[key], self.key_shares[key]
-                self.open.pop(key, None)
                 self._prefetch.want(key, 0)
+            self._close_if_deferred(key)
 
     def remove(self, row: LimitedRow, *, admitted: bool = False) -> None:
         """Count a job out of its wait list, and charge its tenant: a turn in the queue or, if admitted, its costs."""

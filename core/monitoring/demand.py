@@ -82,7 +82,8 @@ def _awaiting_slots(store: JobStore, queues: Collection[str]) -> int:
     if not keys:
         return 0
     waiting: Counter[str] = Counter()
-    for key, head in zip(keys.values(), store.read_wait_lists([ListHead(one, _PAGE) for one in keys]).heads, strict=True):
+    heads = store.read_wait_lists([ListHead(wait_list, _PAGE) for wait_list in keys]).heads
+    for key, head in zip(keys.values(), heads, strict=True):
         waiting[key] += len(head)
     (holders,) = store.read_entries([InList(HOLDS, limit=PAGE_MAX)]).entries
     held = Counter(key for entry in holders if uses_key(entry.position) for key in spec_of(entry.data).keys)

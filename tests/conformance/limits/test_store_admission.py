@@ -20,7 +20,6 @@ from callboard.core.records import (
     LimitedRow,
     NewJob,
     OutcomeKind,
-    Plan,
 )
 from callboard.core.storage.change_feed import LIMITED
 from callboard.core.storage.ids import FLOW_NAME

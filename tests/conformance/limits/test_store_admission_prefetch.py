@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from admissionkit import Leader, line_of, stop
 from kit import ROOT
-from storekit import BOOM, Rig, ids, job
+from storekit import BOOM, Rig, ids, job, pools
 
 from callboard.core.codec import encode
 from callboard.core.limits.handover import Handover
@@ -182,10 +182,45 @@ def test_a_lower_limit_is_reached_though_jobs_are_brief(rig: Rig):
     assert busy.leader.settle() == 0
 
 
+def in_order(rig: Rig) -> Busy:
+    """Return a key for one: `b` holds it, and `c` is prefetched."""
+    busy = Busy(rig, limit=KeyLimit(1))
+    assert (with_leave(rig), prefetched(rig)) == ("b", "c")
+    return busy
+
+
+def test_under_a_limit_of_one_no_job_passes_one_that_is_returning_to_its_list(rig: Rig):
+    busy = in_order(rig)
+    assert take_permits(rig.store, [busy.runs["c"]], {busy.runs["c"].token}).refused
+    busy.complete("b")
+    assert busy.leader.settle() == 0
+    rig.succeed(busy.session, busy.runs["c"], OutcomeKind.SNOOZED, delay_s=AGAIN_S)
+    busy.leader.settle()
+    assert with_leave(rig) == "c"
+
+
+def test_under_a_limit_of_one_a_job_that_may_be_leaving_its_node_keeps_its_place(rig: Rig):
+    busy = in_order(rig)
+    rig.clock.advance(1.9)
+    busy.complete("b")
+    assert busy.leader.settle() == 0
+    rig.succeed(busy.session, busy.runs["c"], OutcomeKind.SNOOZED, delay_s=AGAIN_S)
+    busy.leader.settle()
+    assert with_leave(rig) == "c"
+
+
+def test_under_a_limit_of_one_a_ready_holder_is_not_withdrawn_before_its_prefetched_job(rig: Rig):
+    busy = in_order(rig)
+    rig.succeed(busy.session, busy.runs["b"], OutcomeKind.HANDED_BACK)
+    rig.store.report(busy.session, pools("q", capacity=1))
+    rig.clock.advance(1)
+    busy.leader.settle()
+    assert (with_leave(rig), prefetched(rig)) == ("b", "c")
+
+
 OLD = encode(["q", ["k"], None, 0])
 NONE: dict[str, dict[str, Any]] = {
     "jobs are not brief": {"took_s": 1.5},
-    "one runs at a time": {"limit": KeyLimit(1)},
     "it has a rate": {"limit": KeyLimit(2, rate=100)},
     "they have two keys": {"jobs": patient(*NAMES, keys=("k", "wide"))},
     "they are at_most_once, or an older program pushed them": {"jobs": [job(one, gate=OLD) for one in NAMES]},

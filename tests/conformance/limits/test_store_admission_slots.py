@@ -205,7 +205,7 @@ def test_tenants_keep_their_queues_share_of_a_pool(rig: Rig):
 
 # Keys
 
-@pytest.mark.parametrize("options", [{"key": "api"}, {"serial": "order"}, {"serial": "order", "key": "api"}], ids="-".join)
+@pytest.mark.parametrize("options", [{"key": "api"}, {"serial": "s"}, {"serial": "s", "key": "api"}], ids="-".join)
 def test_a_job_that_gets_its_key_ranks_by_its_push(rig: Rig, options):
     cluster = Cluster(rig, q=1)
     cluster.push("keyed", 3, **options)
@@ -278,7 +278,7 @@ def test_lists_that_wait_for_a_slot_cost_a_round_no_read(rig: Rig, monkeypatch):
 @pytest.mark.parametrize("ends", [[OutcomeKind.FAILED], [OutcomeKind.LOST] * 2], ids=["failed hook", "must run alone"])
 def test_a_job_that_cannot_return_to_a_wait_list_stays_ready(rig: Rig, ends, monkeypatch):
     cluster = Cluster(rig, q=1)
-    cluster.push("keyed", 2, key="api", has_hook=True)
+    cluster.push("keyed", 2, key="api", has_failed_hook=True)
     for kind in ends[:-1]:
         cluster.end("keyed0", kind=kind)
     cluster.scale(q=1, prefetch=-1)

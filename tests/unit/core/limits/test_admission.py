@@ -11,7 +11,7 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.limits.admission import ROUND_MAX, Admission
 from callboard.core.limits.key_capacity import KeyCapacity
 from callboard.core.limits.key_spec import KeySpec, Tenant, keys_of, pack_key_spec, tenant_of, unpack_key_spec
-from callboard.core.limits.wait_lists import KEY, RESTS, Joined, first_wait_list
+from callboard.core.limits.wait_lists import KEY, RESTS, Joined, first_wait_list, spec_of
 from callboard.core.records import ADMITTED, GONE, AdmissionView, JobState, KeyLimit, KeyRow, LimitedRow
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
@@ -71,7 +71,7 @@ class Place:
 
     def go_on(self):
         for _ in range(1_000):
-            busy = Counter(unpack_key_spec(row.key_spec).queue for row in self.rows.values() if row.list_name == ADMITTED)
+            busy = Counter(spec_of(row.key_spec).queue for row in self.rows.values() if row.list_name == ADMITTED)
             self.admission.free_slots.begin_round({queue: n - busy[queue] for queue, n in self.slots.items()}, {})
             wanted = self.admission.wants(self.now_ms, self.slots)
             steps = []
