@@ -80,7 +80,7 @@ def execute(store: JobStore, message: Message, on_progress: ProgressCallback | N
         store: The job store.
         message: The command.
         on_progress: Receives the progress of a bulk command; see `ProgressCallback`.
-        sleep: Waits while nodes release the jobs that a purge or stop recalls. With None, they are not awaited.
+        sleep: Waits while nodes release the jobs that a purge, pause or stop recalls. With None, they are not awaited.
 
     Raises:
         QueueError: The command is out of range, or the store rejects it or is unavailable.
@@ -95,9 +95,8 @@ def execute(store: JobStore, message: Message, on_progress: ProgressCallback | N
             else:
                 store.set_desired(Desired(queue, node or "*", slots))
             return Done(slots or 0)
-        case SetPaused(queue, paused):
-            store.set_paused(queue, paused=paused)
-            return Done()
+        case SetPaused():
+            return _set_paused(store, message, sleep)
         case StopKey():
             return _stop_key(store, message, sleep)
         case CancelJob(job_id):
@@ -190,6 +189,13 @@ def _retry_these(store: JobStore, command: RetryJobs) -> Done:
     why = {"run again since, or another job holds their unique key": done.kept,
            "their compensations have begun": len(undone), "newer jobs have replaced them": len(replaced)}
     return Done(done.jobs, ", or ".join(text for text, jobs in why.items() if jobs))
+
+
+def _set_paused(store: JobStore, command: SetPaused, sleep: Sleep | None) -> Done:
+    from callboard.core.execution.recalls import recall_paused  # noqa: PLC0415 - producers don't need it
+
+    store.set_paused(command.queue, paused=command.paused)
+    return Done(text=recall_paused(store, command.queue, sleep).warning) if command.paused else Done()
 
 
 def _stop_key(store: JobStore, command: StopKey, sleep: Sleep | None) -> Done:

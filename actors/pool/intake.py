@@ -215,8 +215,12 @@ class Intake(Component):
     def _start(self, job: TakenJob) -> None:
         """Submit a job from the listener thread, so that the worker process has it before this actor wakes."""
         self._pool.begun[job.token] = job
-        self._pool.executor.submit((AssignedRange.of(job),))
+        self._pool.executor.submit((AssignedRange.of(self._with_deadline(job) if job.expires_ms else job),))
         self.tell_self(EndsReady())
+
+    def _with_deadline(self, job: TakenJob) -> TakenJob:
+        """Translate a job's expiry time to this machine's clock, which worker processes can read."""
+        return job._replace(start_by_s=(job.expires_ms - self._pool.minutes.stopwatch.ahead_ms) / 1000)
 
     @handles(LeaseExtended)
     def lease_extended(self, message: LeaseExtended) -> None:
@@ -304,6 +308,8 @@ class Intake(Component):
         if pool.stopping:
             self._give_up(fresh, OutcomeKind.HANDED_BACK)
             return
+        fresh = [AssignedRange(self._with_deadline(assigned.job), assigned.bodies) if assigned.job.expires_ms
+                 else assigned for assigned in fresh]
         if any(assigned.job.body.startswith(SEALED) for assigned in fresh):
             fresh = self._without_encrypted(fresh)
         if any(assigned.job.limited for assigned in fresh):

@@ -1,4 +1,4 @@
-"""A Worker's withdrawal of jobs: those cancelled, or recalled by a purge or a stop (`core/execution/recalls.py`)."""
+"""A Worker's withdrawal of jobs: those cancelled, or recalled by an admin command (`core/execution/recalls.py`)."""
 
 from __future__ import annotations
 

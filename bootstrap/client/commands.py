@@ -168,6 +168,8 @@ class ClientCommands(ClientNodes):
     def pause(self, queue: str) -> None:
         """Pause a queue: no further job starts, and running jobs continue.
 
+        It waits up to five seconds for nodes to release the jobs that they have prefetched.
+
         Args:
             queue: The queue's name.
 

@@ -28,6 +28,7 @@ from callboard.core.messages import (
     PurgeQueue,
     PurgeTenant,
     RetryJobs,
+    SetPaused,
     StopKey,
     encode_message,
 )
@@ -99,8 +100,9 @@ def carry_out(store: JobStore, command: Message, on_progress: ProgressCallback |
     if not isinstance(answer, Done):
         raise InvalidArgument(f"{type(command).__name__} is not an admin command; expected one of "
                               f"{', '.join(kind.__name__ for kind in ADMIN_COMMANDS)}")
-    if (answer.text
-            and (isinstance(command, (PurgeQueue, PurgeTenant)) or (isinstance(command, StopKey) and command.stopped))):
+    recalls = isinstance(command, (PurgeQueue, PurgeTenant, SetPaused)) or (
+        isinstance(command, StopKey) and command.stopped)
+    if answer.text and recalls:
         _LOG.warning("%s", answer.text)  # their callers get only a number, or nothing
     return answer
 

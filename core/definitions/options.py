@@ -315,7 +315,7 @@ OPTIONS: Final = {option.name: option for option in (
     Option("at_most_once", "flag", "never start it twice: it fails permanently instead",
            lambda v: flag(v, "at_most_once"), "at_most_once", default="False",
            in_code="; see [at most once](idempotency.md#at-most-once)", workflow="step"),
-    Option("expires", "seconds", "cancel the job if it has not gone to a node by then, counted from the push",
+    Option("expires", "seconds", "cancel the job if it has not started by then, counted from the push",
            lambda v: seconds(v, "expires", above_zero=True), "expires_s", default="never", workflow="either"),
     Option("result_ttl", "seconds", "how long to keep what it returns; 0 keeps nothing",
            lambda v: seconds(v, "result_ttl"), "result_ttl_s", default="3600", in_code="; see [results](results.md)",

@@ -1,4 +1,4 @@
-"""Recall of jobs that nodes have prefetched, for a purge or the stop of a key.
+"""Recall of jobs that nodes have prefetched, for a purge, a pause or the stop of a key.
 
 To the store such a job is running, and its start mark comes some milliseconds after its start. So only its node knows
 that it has not started. A `recall` entry names the tokens for that node, which drops or returns those that have not.
@@ -99,6 +99,11 @@ def recall_stopped(store: JobStore, key: str, sleep: Sleep | None) -> Recalled:
     covers = KeyStop(key).covers
     jobs = _records(store, _admitted(store, lambda spec: any(map(covers, spec.keys))))
     return _Recall(store, purges=False).run(jobs, sleep)
+
+
+def recall_paused(store: JobStore, queue: str, sleep: Sleep | None) -> Recalled:
+    """Have nodes return the unstarted jobs of a queue that was just paused. For `sleep`, see `purge`."""
+    return _Recall(store, purges=False).run(list(filter(_is_prefetched, _running(store, queue))), sleep)
 
 
 def recalls_for(store: KvStore, node: str) -> dict[Token, bool]:

@@ -18,7 +18,7 @@ class EndKind(IntEnum):
     TIMED_OUT = 2  # it overran: TimeLimitExceeded was raised in it, or its process was killed
     CHILD_DIED = 3  # its process died while running no other job, so it is at fault
     NEIGHBOUR_DIED = 4  # its process died while running several jobs; the culprit is unknown
-    NOT_STARTED = 5  # it never started: its worker process was stopped, or the lease had passed
+    NOT_STARTED = 5  # it never started: its worker process was stopped, or the lease or its expiry had passed
     CANCELLED = 6
     INTERRUPTED = 7  # killed by a stop of its node: at the deadline, or by a signal to all processes
     UNKNOWN_JOB = 8  # the app of this node does not define it

@@ -168,7 +168,7 @@ class PrefetchDue(Coalesced, frozen=True):
 
 @message(124)
 class RecallsDue(Coalesced, frozen=True):
-    """Notification to Worker: a purge or the stop of a key has recalled prefetched jobs."""
+    """Notification to Worker: a purge, a pause or the stop of a key has recalled prefetched jobs."""
 
 
 @message(125)

@@ -9,7 +9,7 @@ from callboard.core.lifecycle import Event
 from callboard.core.records import ErrorRecord, OutcomeKind
 from callboard.core.storage.history import may_have_run, runs_in
 
-EXPIRED: Final = encode_error(ErrorRecord("Expired", "no node had got it when its time was up (`expires`)"))
+EXPIRED: Final = encode_error(ErrorRecord("Expired", "it had not started when its time was up (`expires`)"))
 """The error of a job that expired before it ran."""
 BEGUN_EXPIRED: Final = encode_error(ErrorRecord(
     "Expired", "its time was up (`expires`) while it waited to run again; a part of its work may be done"))

@@ -1,4 +1,4 @@
-"""A node gives up the jobs that it has prefetched when a purge or the stop of their key recalls them."""
+"""A node gives up the jobs that it has prefetched when a purge, a pause or the stop of their key recalls them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from kit import eventually
 from callboard.actors.admin.commands import execute
 from callboard.core.execution.prefetch import Supply
 from callboard.core.limits.key_spec import KeySpec, pack_key_spec
-from callboard.core.messages import PurgeQueue, StopKey
+from callboard.core.messages import PurgeQueue, SetPaused, StopKey
 from callboard.core.records import JobState, KeyLimit
 
 IDS = ["j0", "j1", "j2"]
@@ -37,6 +37,16 @@ def test_a_purge_reaches_them(bench, go):
     go.set()
     bench.wait_completed(1)
     assert [job.id for job in bench.runs] == ["j0"]
+
+
+def test_a_pause_reaches_them(bench, go):
+    assert not execute(bench.store, SetPaused("default", paused=True), sleep=threading.Event().wait).text
+    assert [*bench.store.job_states(IDS).values()].count(JobState.READY) == 2
+    go.set()
+    bench.wait_completed(1)
+    assert [job.id for job in bench.runs] == ["j0"]
+    execute(bench.store, SetPaused("default", paused=False))
+    bench.wait_completed(3)
 
 
 def test_a_stop_reaches_them(bench, go):

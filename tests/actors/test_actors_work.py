@@ -210,6 +210,16 @@ def test_pool_with_slow_jobs_releases_prefetched_ones_and_asks_for_no_more(bench
     assert [job.id for job in bench.runs] == ["j0", "urgent0", *["j1", "j2", "j3", "j4"][:prefetched]]
 
 
+@pytest.mark.parametrize("jobs", [1, 2], ids=["dispatched", "assigned"])
+def test_executor_gets_the_expiry_by_its_own_clock(bench, jobs):
+    node = bench.node()
+    node.events.wait("dispatcher.term_begun")
+    before_s = bench.clock.boot_s()
+    bench.push(jobs, expires_s=3_600.0)
+    bench.wait_runs(jobs)
+    assert bench.runs[0].start_by_s == pytest.approx(before_s + 3_600.0, abs=60.0)
+
+
 def test_pool_with_enough_jobs_does_not_report_each_completion_to_the_leader(bench):
     """Of 31 ends one after the other: of each fifth, and of the last, when nothing else waits."""
     ends = threading.Semaphore(0)

@@ -465,15 +465,17 @@ class Batch:
         definition: Unset if the app defines no job of this name. No run is created then.
         function: The callable for jobs with plain arguments.
         spent_ns: The list that collects the durations of the runs.
+        start_by_ns: The time at which the jobs expire, if they do.
     """
 
     __slots__ = ("_names", "_required", "definition", "first", "function", "job", "known", "runs", "spent_ns",
-                 "timeout_s")
+                 "start_by_ns", "timeout_s")
     spent_ns: list[int]
 
     def __init__(self, runs: Runs, job: TakenJob, first: int, timeout_s: float) -> None:
         """Look up the jobs' definition. `timeout_s` applies to each job."""
         self.runs, self.job, self.first, self.timeout_s = runs, job, first, timeout_s
+        self.start_by_ns = None if job.start_by_s is None else job.start_by_s * NS
         self._names: frozenset[str] | None = None
         definition = registry.find(job.name)
         self.known = definition is not None
@@ -488,6 +490,8 @@ class Batch:
 
     def begin(self, index: int, data: bytes, started_ns: int) -> Run | Ending:
         """Prepare the job with this body without running user code. Return an Ending if it can't run."""
+        if self.start_by_ns is not None and started_ns >= self.start_by_ns:
+            return Ending(EndKind.NOT_STARTED)  # the store then cancels it as expired
         run = Run()  # an __init__ would take longer than all these lines
         run.batch = self
         run.index = index

@@ -117,6 +117,7 @@ class JobRow:
             attempt_number(self.attempts, self.step), self.losses, self.step, job.max_attempts, job.timeout_s,
             job.backoff, self.error, job.has_failed_hook, self.pushed_ms, self.doubts, job.at_most_once,
             job.result_ttl_s > 0, self.due_ms, job.name, job.key_spec is not None, not self.history,
+            expires_ms=max(self.key_expiry, 0),
         )
 
     def record(self, now_ms: int, progress: ProgressView | None) -> JobRecord:

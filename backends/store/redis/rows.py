@@ -45,6 +45,8 @@ _TEXT_MAX: Final = 255
 _BATCH_PARTS: Final = 14
 _HAS_RUN: Final = 2 | 4
 """The flags in `lives` for a history and for key-value entries."""
+_NO_EXPIRY: Final = 32
+"""The flag in `lives` for a job that an operator has retried."""
 _NO_BATCH: Final[Any] = (None,) * _BATCH_PARTS
 _BODIES: Final = (bytes, int)
 _HANDLE: Final = Step.HANDLE
@@ -62,8 +64,8 @@ def taken_job(run: bytes, epoch: int, assignment: int, batch: bytes, more: Any,
     """
     found = _unpack(batch)
     found = found[:_BATCH_PARTS] if type(found) is list and len(found) >= _BATCH_PARTS else _NO_BATCH
-    number, _, _, queue, name, _, due_ms, pushed_ms, _, _, key_spec, packed, _, body = found
-    if not (type(number) is type(due_ms) is type(pushed_ms) is int and type(body) in _BODIES
+    number, _, _, queue, name, _, due_ms, pushed_ms, expires_ms, _, key_spec, packed, _, body = found
+    if not (type(number) is type(due_ms) is type(pushed_ms) is type(expires_ms) is int and type(body) in _BODIES
             and type(name) is type(queue) is type(packed) is bytes):  # a `match` takes three times as long
         raise CodecError("its job batch can't be read")
     try:
@@ -80,13 +82,14 @@ def taken_job(run: bytes, epoch: int, assignment: int, batch: bytes, more: Any,
         body = apart
     attempt, losses, doubts, step, first_run, position = 1, 0, 0, _HANDLE, True, position or 0
     if isinstance(life, bytes):
-        attempt, losses, doubts, step, due_ms, first_run = _life(life)
+        attempt, losses, doubts, step, due_ms, first_run, can_expire = _life(life)
+        expires_ms = expires_ms if can_expire else 0
     attempts_max, timeout_s, backoff, has_hook, once, result_ttl_ms, _, sealed_name = options
     return _make(TakenJob, (
         number * ASSIGNMENT_SPAN + position, job_id, _make(Token, (epoch, assignment * ASSIGNMENT_SPAN + position)),
         named, queue_name,
         body, attempt, losses, step, attempts_max, timeout_s, backoff, error or None, has_hook, pushed_ms, doubts, once,
-        result_ttl_ms > 0, due_ms, sealed_name or named, type(key_spec) is bytes, first_run, b""))
+        result_ttl_ms > 0, due_ms, sealed_name or named, type(key_spec) is bytes, first_run, b"", expires_ms, None))
 
 
 def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[bytes, ...] | None]]:
@@ -119,11 +122,12 @@ def taken_range(run: bytes, epoch: int, assignment: int, batch: bytes, more: Any
 
 
 @lru_cache(maxsize=64)  # jobs that became ready together have equal rows
-def _life(data: bytes) -> tuple[int, int, int, Step, int, bool]:
-    """Decode the attempt number, losses, unconfirmed starts, step, due time and `TakenJob.first_run`."""
+def _life(data: bytes) -> tuple[int, int, int, Step, int, bool, bool]:
+    """Decode the attempt, losses, unconfirmed starts, step, due time, `TakenJob.first_run`, and if it can expire."""
     match _unpack(data):
         case [int() as attempts, int() as losses, int() as doubts, 0 | 1 as step, int() as flags, int() as due_ms, *_]:
-            return attempt_number(attempts, Step(step)), losses, doubts, Step(step), due_ms, not flags & _HAS_RUN
+            return (attempt_number(attempts, Step(step)), losses, doubts, Step(step), due_ms, not flags & _HAS_RUN,
+                    step == _HANDLE and not flags & _NO_EXPIRY)
         case _:
             raise CodecError("what became of its earlier runs can't be read")
 

@@ -65,6 +65,7 @@ def check_single_job_runs_at_once(rig: Rig):
             "a", "q", "app.work", job("a").body, 1, True)
         assert seen.assigned_ms == seen.taken_ms == seen.pushed_ms
         assert seen.started_ms is None
+        assert given.expires_ms == seen.expires_ms
         assert given.token.epoch == rig.epoch.number
         assert (rig.counts().running, rig.counts().ready) == (1, 0)
         assert rig.take(session) == ()

@@ -1,4 +1,4 @@
-"""Expiry: a run that was not assigned in time never is."""
+"""Expiry: a run that was not assigned in time never is, and a node learns by when a run must start."""
 
 from __future__ import annotations
 
@@ -84,6 +84,20 @@ def test_others_are_assigned_in_their_place(rig: Rig):
     assert rig.assign(session, 9).assigned == {session: 1}, "never more than the capacity"
     assert ids(rig.take(session)) == ["c"]
     assert rig.counts().cancelled == 5
+
+
+@pytest.mark.parametrize("is_retry", [False, True])
+def test_node_learns_the_expiry_and_a_job_that_it_releases_expires(rig: Rig, *, is_retry: bool):
+    rig.push("a", expires_s=5.0)
+    session = rig.node()
+    if is_retry:
+        rig.succeed(session, rig.run_one(session), OutcomeKind.RETRY, error=BOOM)
+    taken = rig.run_one(session)
+    assert taken.expires_ms == rig.record("a").expires_ms
+    rig.clock.advance(5.0)
+    rig.succeed(session, taken, OutcomeKind.HANDED_BACK)
+    assert rig.store.promote_due(rig.epoch, 10).expired == 1
+    assert expired(rig)
 
 
 def test_job_assigned_before_its_expiry_runs(rig: Rig):
@@ -204,7 +218,8 @@ def test_a_failed_step_never_expires(rig: Rig, snoozed_s: float):
         rig.succeed(session, rig.run_one(session), OutcomeKind.SNOOZED, delay_s=snoozed_s)
     rig.clock.advance(50.0)
     assert rig.store.promote_due(rig.epoch, 10) == (bool(snoozed_s), None, 0)
-    assert rig.run_one(session).step is Step.FAILED_HOOK
+    taken = rig.run_one(session)
+    assert (taken.step, taken.expires_ms) == (Step.FAILED_HOOK, 0)
 
 
 def test_an_operators_retry_goes_above_it(rig: Rig):
@@ -215,7 +230,7 @@ def test_an_operators_retry_goes_above_it(rig: Rig):
     rig.store.retry_failed("a", None)
     assert rig.record("a").expires_ms is None
     assert rig.store.promote_due(rig.epoch, 10).expired == 0
-    assert ids(rig.run(session)) == ["a"]
+    assert [(job.id, job.expires_ms) for job in rig.run(session)] == [("a", 0)]
 
 
 # What has expired -----------------------------------------------------------------------------------------------------

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from executor_kit import lasting_hosts, lines, pids
+from executor_kit import CLOCK, lasting_hosts, lines, pids
 from kit import eventually
 
 from callboard.core.execution.runs import EndKind
@@ -59,3 +59,16 @@ def test_recall_reaches_jobs_that_are_queued_in_a_process(hosts, kind, tmp_path)
         assert rig.kinds(queued) == [EndKind.NOT_STARTED] * 5
         go.touch()
         assert rig.end(slow).kind is EndKind.COMPLETED
+
+
+@pytest.mark.parametrize("kind", ["process", "thread", "asyncio"])
+def test_job_that_expires_while_it_waits_does_not_start(hosts, kind, tmp_path):
+    with hosts.running(kind, slots=1) as rig:
+        _, go, _ = start_blocked(rig, "gate", tmp_path)
+        path, now_s = tmp_path / "ran", CLOCK.boot_s()
+        tokens = rig.submit(rig.job("record", path=str(path), text="late")._replace(start_by_s=now_s + 0.001),
+                            rig.job("record", path=str(path), text="in time")._replace(start_by_s=now_s + 600))
+        eventually(lambda: CLOCK.boot_s() > now_s + 0.001, 5, "the first has expired")
+        go.touch()
+        assert rig.kinds(tokens) == [EndKind.NOT_STARTED, EndKind.COMPLETED]
+        assert lines(path) == ["in time"]

@@ -237,13 +237,14 @@ def encode_dispatch(row: BatchGroup) -> str:
     """Encode, as ASCII, the fields that are known before the row is written."""
     common, ((job_id, _, body, _),) = row.common, row.own
     encoded = (job_id, common.name, common.queue, b64encode(body).decode(), b64encode(common.options).decode(),
-               common.pushed_ms, common.due_ms)
+               common.pushed_ms, common.due_ms, common.expires_ms)
     return json.dumps(encoded, separators=(",", ":"))
 
 
 def decode_dispatch(text: str) -> TakenJob:
     """Decode a job from its batch, epoch, assignment number and encoded fields. Later versions may add fields."""
     batch, epoch, assignment, encoded = text.split(" ", 3)
-    job_id, name, queue, body, options, pushed_ms, due_ms, *_ = json.loads(encoded)
+    job_id, name, queue, body, options, pushed_ms, due_ms, *later = json.loads(encoded)
+    expires_ms = later[0] if later else None  # older producers omit it
     return taken((int(batch), job_id, name, queue, b64decode(body), b64decode(options), pushed_ms, None, 0, 0, 0, 0,
-                  due_ms, None, 1, 0, 1, int(epoch), int(assignment), 0, 1))
+                  due_ms, None, 1, 0, 1, expires_ms, int(epoch), int(assignment), 0, 1))
