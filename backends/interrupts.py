@@ -6,8 +6,8 @@ come between taking a resource and the `try` that returns it, or at the start of
 
 from __future__ import annotations
 
+import queue  # not its names: gevent may replace SimpleQueue after this import
 from contextlib import suppress
-from queue import Empty, SimpleQueue
 from typing import Generic, TypeVar
 
 C = TypeVar("C")
@@ -30,16 +30,16 @@ class Slots:
         """Create `count` free slots."""
         self.count = count
         self._owners: list[object] = []  # in order of arrival: the first `count` have a slot
-        self._waiting: dict[object, SimpleQueue[None]] = {}
+        self._waiting: dict[object, queue.SimpleQueue[None]] = {}
 
     def acquire(self, owner: object, timeout_s: float) -> bool:
         """Wait for a slot, and return False if none came in time. Call `release` in either case."""
         self._owners.append(owner)
         if len(self._owners) <= self.count:
             return True
-        granted = self._waiting[owner] = SimpleQueue[None]()
+        granted = self._waiting[owner] = queue.SimpleQueue()
         if self._owners.index(owner) >= self.count:
-            with suppress(Empty):
+            with suppress(queue.Empty):
                 granted.get(timeout=timeout_s)
         del self._waiting[owner]
         return self._owners.index(owner) < self.count

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import math
+import queue  # not its names: gevent may replace SimpleQueue after this import
 import sys
 import threading
 import time
 from contextlib import suppress
-from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar, cast
 
 from callboard.backends.forks import renew_in_children
@@ -62,7 +62,7 @@ class PoolBase(Generic[T]):
         self._lock = threading.RLock()  # the garbage collector may end an abandoned transaction at any time
         self._idle: list[T] = []
         self._slots = Slots(self._most)
-        self._waiters: dict[Loan[T], SimpleQueue[None] | None] = {}  # one that is connecting keeps its place
+        self._waiters: dict[Loan[T], queue.SimpleQueue[None] | None] = {}  # one that connects keeps its place
         self._spare = 0  # the lowest idle count since the last check
         self._empty_s = self._tried_s = self._scarce_until_s = -math.inf
 
@@ -129,8 +129,8 @@ class PoolBase(Generic[T]):
         with self._lock:
             if self._take_idle(loan) is not None or not (pause_s and self.has_lent):
                 return loan.connection
-            returned = self._waiters[loan] = SimpleQueue[None]()
-        with suppress(Empty):
+            returned = self._waiters[loan] = queue.SimpleQueue()
+        with suppress(queue.Empty):
             returned.get(timeout=pause_s)
         with self._lock:
             self._waiters[loan] = None
