@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.store.primaries import order_of
@@ -59,7 +60,7 @@ class PrimaryFinder:
 
     def __iter__(self) -> Iterator[Server]:
         """Return the candidates, the likeliest first."""
-        return self._primaries(None) if self._address.service else iter(self._order.servers)
+        return self._from_sentinels() if self._address.service else iter(self._order.servers)
 
     def prefer(self, server: Server) -> None:
         """Try this server first: it is the primary, or the target of a cluster redirect."""
@@ -79,6 +80,14 @@ class PrimaryFinder:
                     self._trusted_until_s = time.monotonic() + (_SILENT_S if self._is_silent else TRUST_S)
                     self._is_silent = True
             return self._named
+
+    def _from_sentinels(self) -> Iterator[Server]:
+        """Ask each Sentinel briefly first, so that a silent one does not hold up the others."""
+        if len(self._order.servers) > 1:
+            with suppress(StoreUnavailable):  # all may be slow: they are asked again, with the usual timeout
+                yield from self._primaries(_ANSWER_S + 2 * self._took_s)
+                return
+        yield from self._primaries(None)
 
     def _primaries(self, timeout_s: float | None) -> Iterator[Server]:
         last: StoreUnavailable | None = None

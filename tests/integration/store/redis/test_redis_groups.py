@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import threading
 from contextlib import closing
 
@@ -99,6 +100,20 @@ def test_the_primary_is_used_while_no_sentinel_answers(monkeypatch, caplog):
         group.sentinel.kill()
         assert all(pushes(store, name) for name in "abc")
     assert "no Sentinel answers" in caplog.text
+
+
+@pytest.mark.slow
+def test_a_silent_sentinel_is_asked_only_briefly(monkeypatch):
+    timeouts_s, primaries = [], failover.PrimaryFinder._primaries
+    monkeypatch.setattr(failover.PrimaryFinder, "_primaries",
+                        lambda finder, timeout_s: timeouts_s.append(timeout_s) or primaries(finder, timeout_s))
+    monkeypatch.setattr(failover, "_ANSWER_S", 2.0)  # for the other one, on a busy machine
+    with servers.redis_watched() as group, socket.create_server(("127.0.0.1", 0)) as silent:
+        login, _, sentinel = group.url.rpartition("@")
+        with opened(f"{login}@127.0.0.1:{silent.getsockname()[1]},{sentinel}") as store:
+            assert pushes(store, "a")
+    assert timeouts_s
+    assert None not in timeouts_s
 
 
 def test_a_cluster_sends_us_to_who_has_the_data():
