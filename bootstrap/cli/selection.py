@@ -12,6 +12,7 @@ import click
 from callboard.cli.options import client_of, yes_option
 from callboard.cli.output import echo, echo_done, hint, progress
 from callboard.config.sources import Config
+from callboard.core.errors import InvalidArgument
 from callboard.core.text.printable import count, first_names, printable
 
 if TYPE_CHECKING:
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 
     from callboard.bulk import BulkAction, BulkReport
     from callboard.cli.options import F
+    from callboard.core.monitoring.job_filter import JobFilter
+    from callboard.core.ports import JobStore
 
 _OPTIONS: Final = {
     "state": ("--state", "STATE", "waiting, delayed, ready, assigned, running, completed, cancelled or failed."),
@@ -55,6 +58,18 @@ def bulk_options(function: F) -> F:
 def pop_conditions(flags: dict[str, Any]) -> dict[str, Any]:
     """Remove the conditions from a command's arguments, and return those that were given."""
     return {key: value for key in _OPTIONS if (value := flags.pop(key)) not in (None, ())}
+
+
+def filter_for_reading(conditions: Mapping[str, Any], store: JobStore) -> JobFilter:
+    """Validate the conditions of a command that changes nothing. An ambiguous one only gets a warning."""
+    from callboard.core.monitoring.job_filter import check_unambiguous, filter_of  # noqa: PLC0415 - as in client_of
+
+    wanted = filter_of(conditions, store.store_now_ms, only_reads=True)
+    try:  # `check_single_values` has warned of empty ones
+        check_unambiguous({key: value for key, value in conditions.items() if str(value).strip()})
+    except InvalidArgument as error:
+        hint(printable(f"warning: {error.message}"))
+    return wanted
 
 
 def as_typed(conditions: Mapping[str, Any]) -> str:

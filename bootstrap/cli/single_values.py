@@ -13,10 +13,12 @@ SELECTING: Final = frozenset({
     "--completed", "--completed-max", "--completed-min-age", "--failed", "--failed-max", "--ids"})
 _CONFIGURING: Final = frozenset({"push", "node", "doctor", "web", "api", "service"})
 """The commands in which such options set a value, and a later one overrides an earlier one."""
+_READING: Final = frozenset({"approvals", "changes", "events", "jobs", "list"})
+"""The commands that change nothing, and so only warn."""
 
 
 def check_single_values(command: click.Command, args: list[str], parent: click.Context) -> None:
-    """Raise click.UsageError if a selecting option is empty, or has two values where it takes one."""
+    """Raise click.UsageError if a selecting option is empty, or has two values where it takes one. A read warns."""
     if isinstance(command, click.Group) or not _CONFIGURING.isdisjoint((command.name, parent.command.name)):
         return
     options = [param for param in command.params if SELECTING.intersection(param.opts)]
@@ -27,9 +29,14 @@ def check_single_values(command: click.Command, args: list[str], parent: click.C
     for option in options:
         flag, values = option.opts[-1], list(dict.fromkeys(map(str, given.get(option.name or "", ()))))
         if not all(map(str.strip, values)):
-            raise click.UsageError(f"{flag} takes a value that is not empty: give one, or leave it out", context)
-        if len(values) > 1 and not option.multiple:
-            raise click.UsageError(f"{flag} takes one value, but got {values[0]!r:.60} and {values[1]!r:.60}", context)
+            problem = f"{flag} takes a value that is not empty: give one, or leave it out"
+        elif len(values) > 1 and not option.multiple:
+            problem = f"{flag} takes one value, but got {values[0]!r:.60} and {values[1]!r:.60}"
+        else:
+            continue
+        if command.name not in _READING:
+            raise click.UsageError(problem, context)
+        click.echo(f"warning: {problem}", err=True)
 
 
 def _repeatable(option: click.Parameter) -> click.Parameter:

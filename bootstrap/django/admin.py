@@ -62,7 +62,8 @@ class JobAdmin(StoreAdmin):
         following = None
         try:
             store = callboard.driver().store
-            wanted = filter_of({key: value for key, value in asked.items() if key != "before"}, store.store_now_ms)
+            conditions = {key: value for key, value in asked.items() if key != "before"}
+            wanted = filter_of(conditions, store.store_now_ms, only_reads=True)
             matches, following = find(store, wanted, _PAGE, asked["before"])
             records = [job for job, _ in matches]
         except QueueError as error:

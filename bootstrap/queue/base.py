@@ -40,12 +40,13 @@ class QueueBase:
     _whole: bool
     _order: Callable[[JobStore, str, Message], Done]
 
-    def _filter(self, conditions: Mapping[str, Any]) -> JobFilter:
+    def _filter(self, conditions: Mapping[str, Any], *, only_reads: bool = False) -> JobFilter:
         from callboard.core.monitoring.job_filter import filter_of  # noqa: PLC0415 - keeps a producer's import fast
 
-        if conditions.get("queue") is None and not self._whole:
-            conditions = {**conditions, "queue": self.name}
-        return filter_of(conditions, self.store.store_now_ms)
+        queue = conditions.get("queue")
+        if queue is None or (only_reads and not queue):
+            queue = None if self._whole else self.name
+        return filter_of({**conditions, "queue": queue}, self.store.store_now_ms, only_reads=only_reads)
 
     def _reading_within(self, connection: object) -> AbstractContextManager[None]:
         """Return a block whose store reads never wait for the caller's transaction to free its server connection."""

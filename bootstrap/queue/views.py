@@ -174,7 +174,7 @@ class QueueViews(QueueBase):
         """
         from callboard.reads.jobs import page_of  # noqa: PLC0415 - keeps a producer's import fast
 
-        wanted = self._filter({"state": state, "queue": queue, "name": name, "tag": tag, **conditions})
+        wanted = self._filter({"state": state, "queue": queue, "name": name, "tag": tag, **conditions}, only_reads=True)
         return page_of(self.store, wanted, limit, before, scan=scan)
 
     async def ajobs(self, *, state: str | None = None, queue: str | None = None, name: str | None = None,

@@ -18,7 +18,7 @@ from callboard.core.limits.wait_lists import is_of_tenant
 from callboard.core.monitoring.search import SEARCH_MAX, Term, fits
 from callboard.core.records import JobState
 from callboard.core.storage.wrappers import is_wrapper
-from callboard.core.text.typed import age_s
+from callboard.core.text.typed import age_s, duration_s
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -100,14 +100,13 @@ def tags_of(job: JobRecord) -> list[str]:
     return []
 
 
-def filter_of(conditions: Mapping[str, Any], now_ms: Callable[[], int]) -> JobFilter:
-    """Validate `Conditions`. Raises InvalidArgument."""
+def filter_of(conditions: Mapping[str, Any], now_ms: Callable[[], int], *, only_reads: bool = False) -> JobFilter:
+    """Validate `Conditions`. Raises InvalidArgument, also for empty or ambiguous ones unless `only_reads` is set."""
     for key in conditions:
         _one_of(key, Conditions.__annotations__, "condition")
     given = {key: value for key, value in conditions.items() if value is not None}
-    for key, value in given.items():
-        if isinstance(value, str) and not value.strip():
-            raise InvalidArgument(f"the condition {key} is empty: give it a value, or leave it out")
+    if not only_reads:
+        check_unambiguous(given)
     if "step" not in given and given.keys() & {"step_state", "result"}:
         raise InvalidArgument("a step's state or result needs the step's name: give the step too")
     for key in given.keys() & {"tenant", "version"}:
@@ -115,11 +114,24 @@ def filter_of(conditions: Mapping[str, Any], now_ms: Callable[[], int]) -> JobFi
     for key in given.keys() & {"since", "until"}:
         given[f"{key}_ms"] = _instant_ms(given.pop(key), key, now_ms)
     checks: dict[str, Callable[[Any], object]] = {
-        "state": lambda state: STATES[_one_of(state, STATES, "state")], "tag": stored_tag,
+        "state": lambda state: STATES[_one_of(state, STATES, "state")], "tag": lambda tag: tag and stored_tag(tag),
         "step": step_name, "step_state": lambda state: _one_of(state, STEP_STATES, "step state"), "result": _predicate,
         "ids": lambda ids: tuple(dict.fromkeys(map(lookup_id, several(ids, "ids"))))}
     given.update({key: check(given[key]) for key, check in checks.items() if key in given})
     return JobFilter(**given)
+
+
+def check_unambiguous(conditions: Mapping[str, Any]) -> None:
+    """Raise InvalidArgument if a condition is empty, or may not mean what it seems to."""
+    texts = {key: value for key, value in conditions.items() if isinstance(value, str)}
+    for key, text in texts.items():
+        if not text.strip():
+            raise InvalidArgument(f"the condition {key} is empty: give it a value, or leave it out")
+        if key in {"since", "until"}:
+            age_s(text)  # it refuses what may mean months
+        if key == "result":
+            _, sign, operand = _comparison(text)
+            _check_operand(operand, sign)
 
 
 def _one_of(word: str, known: Iterable[str], what: str) -> str:
@@ -140,7 +152,7 @@ def _instant_ms(time: Time, what: str, now_ms: Callable[[], int]) -> int:
 
 
 def _parse_time(text: str, what: str) -> float | datetime:
-    if (ago_s := age_s(text)) is not None:
+    if (ago_s := duration_s(text)) is not None:
         return ago_s
     if not _UNIX_TIME.match(text):  # some of those would pass as a date without dashes
         with suppress(ValueError):
@@ -157,19 +169,28 @@ def _predicate(condition: object) -> Callable[[Any], bool]:
         return lambda result: bool(result == condition)
     if len(condition) > SEARCH_MAX:
         raise InvalidArgument(f"a condition on a result has at most {SEARCH_MAX} characters")
-    path, sign, text = found.groups() if (found := _COMPARISON.fullmatch(condition)) else ("", "=", condition)
-    expected = _operand(text.strip(), sign)
+    path, sign, text = _comparison(condition)
+    expected: object = text
+    with suppress(ValueError, RecursionError):
+        expected = json.loads(text, parse_constant=str)
     if sign in _OPERATORS and _number(expected) is None:
         raise InvalidArgument(f"{sign} compares a result with a number, not with {text!r:.60}")
     return lambda result: (value := _field(result, path)) is not _MISSING and _compares(value, sign, expected)
 
 
-def _operand(text: str, sign: str) -> object:
-    """Parse the value of a comparison. After `!=` a misread one would select every job, so that takes only a word."""
+def _comparison(condition: str) -> tuple[str, str, str]:
+    """Split a condition on a result into its field's path, its sign and its value."""
+    path, sign, text = found.groups() if (found := _COMPARISON.fullmatch(condition)) else ("", "=", condition)
+    return path, sign, text.strip()
+
+
+def _check_operand(text: str, sign: str) -> None:
+    """Check the value of a comparison. After `!=` a misread one would select every job, so that takes only a word."""
     with suppress(ValueError, RecursionError):
-        return json.loads(text, parse_constant=str)
+        json.loads(text)
+        return
     if _WORD.fullmatch(text) or (sign == "=" and text and not _STRAY_SYNTAX.search(text)):
-        return text
+        return
     raise InvalidArgument(f"{text!r:.60} after {sign} is not one value: a condition on a result is one comparison with "
                           'a word or with JSON, such as status!=paid, cents<1500 or reason="card declined"')
 

@@ -1,13 +1,20 @@
-"""An option that selects has one value, or the command does not begin."""
+"""An option that selects has one value, or a command that changes something does not begin."""
 
 from __future__ import annotations
 
+import os
 import shlex
+import threading
+from types import SimpleNamespace
 
 import pytest
 
 import callboard
 from callboard.cli.main import run
+
+
+@callboard.job(name="single_values.mail")
+def mail() -> None: ...
 
 
 @pytest.fixture(autouse=True)
@@ -36,12 +43,48 @@ def test_duration_that_may_mean_months_gets_a_warning(capsys):
     assert "taken as minutes" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(("command", "found", "warning"), [
+    ("jobs --version ''", 1, "not empty"), ("jobs --queue a --queue default", 1, "--queue takes one value"),
+    ("jobs --since 30M", 1, "minutes or months"), ("jobs --step a --result 'who=Smith, J'", 0, "not one value"),
+    ("failed list --queue ''", 0, "not empty"), ("changes --about ''", 0, "not empty")])
+def test_read_only_warns_of_an_ambiguous_option(command, found, warning, capsys):
+    with callboard.connect() as queue:
+        job_id = queue.push(mail.bind())
+    assert run([*shlex.split(command), "--json"]) == 0
+    out, err = capsys.readouterr()
+    assert (job_id in out, err.count(warning)) == (found, 1)
+
+
+def test_empty_queue_selects_all_for_a_read_and_is_refused_for_a_change():
+    with callboard.connect() as queue:
+        ids = {queue.push(mail.bind()), queue.push(mail.bind(), queue="slow")}
+        assert {job.id for job in queue.jobs(queue="")} == ids
+        assert [job.queue for job in queue.named("slow").jobs(queue="")] == ["slow"]
+        with pytest.raises(callboard.InvalidArgument, match="queue is empty"):
+            queue.cancel_all(queue="")
+
+
+@pytest.fixture
+def keyboard(monkeypatch):
+    """The descriptor by which a test types into the terminal."""
+    reader, writer = os.pipe()
+    monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True, fileno=lambda: reader))
+    yield writer
+    os.close(writer)
+    for thread in threading.enumerate():
+        if thread.name == "callboard-question":
+            thread.join()
+    os.close(reader)
+
+
 @pytest.mark.parametrize(("flags", "answer", "failed_s"), [
-    ("--failed 1d", False, 172_800), ("--failed 1d", True, 86_400), ("--failed 1d --yes", False, 86_400),
-    ("--failed 1d --dry-run", True, 172_800), ("--failed 3d", False, 259_200)])
-def test_shorter_retention_asks_on_a_terminal(flags, answer, failed_s, tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
-    monkeypatch.setattr("click.termui.visible_prompt_func", lambda _: "y" if answer else "n")
+    ("--failed 1d", b"n\n", 172_800), ("--failed 1d", b"\n", 172_800), ("--failed 1d", b"y\n", 86_400),
+    ("--failed 1d", b"", 86_400), ("--failed 1d --yes", b"n\n", 86_400), ("--failed 1d --dry-run", b"y\n", 172_800),
+    ("--failed 3d", b"n\n", 259_200)])
+def test_shorter_retention_asks_on_a_terminal(flags, answer, failed_s, keyboard, tmp_path, monkeypatch, capsys):
+    if not answer:
+        monkeypatch.setattr("callboard.cli.retention.ANSWER_S", 0.0)
+    os.write(keyboard, answer)
     with callboard.Client(f"sqlite:///{tmp_path}/none.db") as client:
         client.set_retention(failed=172_800)
         run(["retention", *flags.split()])
