@@ -88,7 +88,7 @@ def set_up_django() -> None:
         import_django_urls()  # the node reports a failure
 
 
-@on_node_start
+@on_node_start(once=False)
 def begin_node() -> None:
     """Load the apps before any worker process exists, and send the worker's startup signals."""
     load_apps()

@@ -37,7 +37,7 @@ def _define_jobs() -> None:
             define_job(escape(name), task, _tasks[name])
 
 
-@on_node_start
+@on_node_start(once=False)
 def start_worker() -> None:
     """Define the jobs. Once for each node, publish them and send `worker_ready`."""
     apps.check_supported(_app)

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
 
 class NodeStartHook(NamedTuple):
-    """An on_node_start hook. With `once`, spawned worker processes do not repeat it."""
+    """An on_node_start hook. With `once`, spawned worker processes do not repeat it. None: the app has not said."""
 
     function: Callable[[], Any]
-    once: bool
+    once: bool | None
 
 
 class Hooks:
@@ -68,19 +68,20 @@ hooks: Final = Hooks()
 
 
 @overload
-def on_node_start(function: Hook, *, once: bool = False) -> Hook: ...
+def on_node_start(function: Hook, *, once: bool | None = None) -> Hook: ...
 @overload
-def on_node_start(*, once: bool = False) -> Callable[[Hook], Hook]: ...
-def on_node_start(function: Hook | None = None, *, once: bool = False) -> Hook | Callable[[Hook], Hook]:
+def on_node_start(*, once: bool | None = None) -> Callable[[Hook], Hook]: ...
+def on_node_start(function: Hook | None = None, *, once: bool | None = None) -> Hook | Callable[[Hook], Hook]:
     """Register a function to call when a node starts, after the app's import. Jobs find the data that it loads.
 
     Forked worker processes share that data, and connections that it opens are closed before the fork. A worker process
-    that is spawned instead calls the function again. If it raises, the node reports the error and does not start.
+    that is spawned instead may call it again: see `once`. If it raises, the node reports the error and does not start.
 
     Args:
         function: A function without parameters.
-        once: Call it only in the node's first process, as for starting a server or sending a notice. Jobs can't rely on
-            what it loads. Defaults to False.
+        once: True calls it only in the node's first process, as for starting a server or sending a notice; jobs can't
+            rely on what it loads. False repeats it in each spawned worker process. By default it is repeated, unless it
+            leaves a thread running and the node on Linux chose to spawn. Such a node warns of its choice.
 
     Returns:
         The function, unchanged. Without a function, a decorator.

@@ -47,8 +47,8 @@ if TYPE_CHECKING:
 
 _FORK_SERVER: Final = "callboard.backends.executors.hosts.fork_server"
 _EFFECT_OF_THREADS: Final = {
-    "spawn": "each worker process imports the app and runs on_node_start again: start these threads in on_child_start, "
-             "or choose a --start-method",
+    "spawn": "each worker process imports the app again: start these threads in on_child_start, or choose a "
+             "--start-method",
     "fork": "worker processes are forked without these threads, and a job that needs one hangs",
 }
 _STOP_S: Final = 10.0

@@ -22,7 +22,7 @@ from callboard.backends.executors.hosts import guard, linux
 from callboard.backends.executors.hosts.fd_channel import FdChannel
 from callboard.backends.executors.hosts.fork_safety import unsafe_threads
 from callboard.backends.executors.hosts.forked import run_worker_process
-from callboard.backends.executors.hosts.lifecycle_hooks import flush_logs, forget_exit_handlers
+from callboard.backends.executors.hosts.lifecycle_hooks import flush_logs, forget_exit_handlers, warning_for_unmarked
 from callboard.backends.executors.hosts.preparation import AppSource, prepare_app
 from callboard.backends.executors.ports import providers
 from callboard.backends.executors.runs.job_runner import describe
@@ -84,6 +84,8 @@ class ForkServer:
         self._spawn = method == "spawn" or (method == "auto" and bool(threads))
         if not self._spawn:
             self._close_inherited()
+        elif method == "auto":
+            self._choose_repeated_hooks(app.unmarked_hooks)
         flush_logs()
         gc.freeze()
         gc.enable()
@@ -93,6 +95,13 @@ class ForkServer:
         if self._spawn and not (has_programs or self._early or _hooks_may_serve()):
             self._unload(command, ready)
         self._channel.send(FromForkServer.READY, *ready)
+
+    def _choose_repeated_hooks(self, unmarked: dict[str, list[str]]) -> None:
+        """Keep worker processes from repeating the hooks whose threads are at work here, and report each choice."""
+        skipped = [hook for hook, threads in unmarked.items() if threads]
+        self._source = list(AppSource(*self._source)._replace(skipped_hooks=skipped))
+        for hook, threads in unmarked.items():
+            self._channel.send(FromForkServer.LOG, "template.warning", {"text": warning_for_unmarked(hook, threads)})
 
     def _unload(self, command: list[str], ready: list[Any]) -> NoReturn:
         """Free the app's memory and devices, which spawned processes don't share, by starting afresh in `resume`."""

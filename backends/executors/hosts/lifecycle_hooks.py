@@ -6,18 +6,25 @@ import atexit
 import errno
 import faulthandler
 import sys
-from typing import TYPE_CHECKING, Any, Final
+import threading
+from collections import Counter
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.backends.executors.runs.job_runner import in_a_line
 from callboard.core.definitions.hooks import hooks, name_of_hook
+from callboard.core.text.printable import first_names
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Container, Iterator, Sequence
 
     from callboard.backends.executors.runs.job_hooks import Wait
+    from callboard.core.definitions.hooks import NodeStartHook
 
 TAIL_LINES: Final = 15
 SLOT_VARIABLE: Final = "CALLBOARD_SLOT"
+_THREADS_SHOWN: Final = 3
+_HELPER_THREADS: Final = ("callboard", "asyncio", "waitpid-")
+"""The name prefixes of our threads, and of asyncio's: its executor, and its watchers of subprocesses."""
 
 
 class HookFailed(Exception):
@@ -35,21 +42,62 @@ def why_not_imported(kind: str, text: str, trace: str) -> str:
     return f"{text}\n{tail}" if kind == HookFailed.__name__ else f"{kind}: {text}\n{tail}"
 
 
-def start_node(wait: Wait, *, is_first: bool = True) -> list[str]:
-    """Call the on_node_start hooks, and return warnings about them. Raises HookFailed."""
+class NodeStart(NamedTuple):
+    """The outcome of the on_node_start hooks.
+
+    Attributes:
+        warnings: Texts for the node's log.
+        unmarked: The hooks without `once=` by name, each with the names of the threads that it has left running.
+    """
+
+    warnings: list[str]
+    unmarked: dict[str, list[str]]
+
+
+def start_node(wait: Wait, *, is_first: bool = True, skipped: Container[str] = ()) -> NodeStart:
+    """Call the on_node_start hooks, except those with a name in `skipped`. Raises HookFailed."""
     warnings: list[str] = []
-    for function, once in hooks.node_start:
-        if once and not is_first:
+    started: dict[str, set[threading.Thread]] = {}
+    for name, (function, once) in _named_node_hooks():
+        if (once and not is_first) or (once is None and name in skipped):
             continue
+        before = set(threading.enumerate())
         try:
             _call("on_node_start", function, wait)
         except HookFailed as error:
-            # A hook that starts a server leaves a thread, so it is repeated, and finds its first run on the port.
+            # A repeated hook that starts a server finds its first run on the port.
             if is_first or not (isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EADDRINUSE):
                 raise
             warnings.append(f"{error} in a spawned worker process, whose jobs lack what the rest of that hook sets up: "
                             "start servers in a separate hook, with @callboard.on_node_start(once=True)")
-    return warnings
+        if once is None:
+            started[name] = set(threading.enumerate()) - before
+    return NodeStart(warnings, {name: sorted({thread.name for thread in threads if _does_app_work(thread)})
+                                for name, threads in started.items()})
+
+
+def _named_node_hooks() -> Iterator[tuple[str, NodeStartHook]]:
+    """Yield each hook with a name that another process also gives it. Hooks of one name, as lambdas, are numbered."""
+    counts = Counter[str]()
+    for hook in hooks.node_start:
+        counts[name := name_of_hook(hook.function)] += 1
+        yield name if counts[name] == 1 else f"{name} ({counts[name]})", hook
+
+
+def _does_app_work(thread: threading.Thread) -> bool:
+    """Return False for a thread that has ended, and for those that merely loading data leaves behind."""
+    return (thread.is_alive() and not thread.name.startswith(_HELPER_THREADS)
+            and type(thread).__module__ != "tqdm._monitor")
+
+
+def warning_for_unmarked(hook: str, threads: Sequence[str]) -> str:
+    """Say what spawned worker processes do with a hook that has no `once=`, and what to write."""
+    if threads:
+        return (f"the on_node_start hook {hook} has left threads running ({first_names(threads, _THREADS_SHOWN)}), so "
+                "it runs only once, and jobs lack what it loads or connects. If that is right, write "
+                "@callboard.on_node_start(once=True); if jobs need it, once=False runs it in each worker process")
+    return (f"the on_node_start hook {hook} runs again in each worker process, as those are spawned. If jobs need what "
+            "it loads, write @callboard.on_node_start(once=False); if it pushes or sends something, once=True")
 
 
 def start_child(wait: Wait, limit_s: float | None) -> None:

@@ -19,6 +19,8 @@ from callboard.core.registry import registry
 from callboard.core.workflows.event_job import event_job
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from callboard.backends.executors.worker_process.output import Output
 
 
@@ -29,6 +31,8 @@ class AppSource(NamedTuple):
     path: list[str]
     secrets: dict[str, list[str]]
     disabled_patches: list[str]
+    skipped_hooks: Sequence[str] = ()
+    """The on_node_start hooks without `once=` that this process does not repeat."""
 
 
 class PreparedApp(NamedTuple):
@@ -36,6 +40,8 @@ class PreparedApp(NamedTuple):
 
     specs: list[dict[str, Any]]
     warnings: list[str]
+    unmarked_hooks: dict[str, list[str]]
+    """See `NodeStart.unmarked`."""
 
 
 def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> PreparedApp:
@@ -50,7 +56,7 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
     output.install()
     import_app(source.modules, source.path)
     surroundings.watch_loaded()
-    warnings = start_node(AsyncRunner().run, is_first=is_first)
+    warnings, unmarked_hooks = start_node(AsyncRunner().run, is_first=is_first, skipped=source.skipped_hooks)
     error = import_django_urls()  # after the hooks, one of which may set Django up
     if error is not None and is_first:
         warnings.append(f"Django's URLs can't be imported, so tasks that only they import are unknown: "
@@ -61,4 +67,4 @@ def prepare_app(source: AppSource, output: Output, *, is_first: bool) -> Prepare
     event_job()  # after the specs, as it is not one of the app's jobs
     if any(has_own_type(kind) for spec in specs for kind in spec.types.values()):
         import_module("callboard.core.definitions.typed_values")  # else each process does, in its first job's time
-    return PreparedApp([asdict(spec) for spec in specs], warnings)
+    return PreparedApp([asdict(spec) for spec in specs], warnings, unmarked_hooks)

@@ -55,6 +55,30 @@ def test_spawned_processes_do_not_repeat_a_hook_that_runs_once(tmp_path):
     assert lines(tmp_path / "ran") == ["ran"]
 
 
+FEED = """
+@callboard.on_node_start{options}
+def follow_feed():
+    print("ran", file=open({record!r}, "a"))
+    threading.Thread(target=threading.Event().wait, daemon=True, name={thread!r}).start()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.templates
+@pytest.mark.parametrize(("options", "thread", "runs", "warning"), [
+    ("", "feed", 1, "has left threads running (feed), so it runs only once"), ("(once=True)", "feed", 1, None),
+    ("(once=False)", "feed", 3, None), ("", "asyncio_0", 3, "runs again in each worker process")])
+def test_a_hook_that_leaves_a_thread_is_repeated_only_if_it_says_so(tmp_path, options, thread, runs, warning):
+    app = app_with(tmp_path, FEED.format(options=options, thread=thread, record=str(tmp_path / "ran")))
+    with running("process", 2, app=app) as rig:
+        rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 2, "both")
+        completes(rig, "check", forked=False)
+        *of_feed, of_loader = [event.fields["text"] for event in rig.recorder.of("template.warning")]
+    assert lines(tmp_path / "ran") == ["ran"] * runs
+    assert "<lambda> runs again in each worker process" in of_loader
+    assert [f"follow_feed {warning}" in text and "once=True" in text for text in of_feed] == [True] * bool(warning)
+
+
 @pytest.mark.slow
 def test_a_hook_that_starts_a_server_keeps_it_and_is_warned_of(tmp_path):
     port = tmp_path / "port"
@@ -68,7 +92,7 @@ def serve():
     port.write_text(str(server.server_address[1]))
     threading.Thread(target=server.serve_forever, daemon=True).start()
 """
-    with running("process", 2, app=app_with(tmp_path, more)) as rig:
+    with running("process", 2, app=app_with(tmp_path, more), start_method="spawn") as rig:
         rig.recorder.wait(lambda recorder: len(recorder.of("child.started")) == 2, "both")
         completes(rig, "check", forked=False)
         assert "once=True" in rig.recorder.of("template.warning")[0].fields["text"]
