@@ -16,6 +16,7 @@ from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.executors.runs.programs import Programs, all_started
 from callboard.backends.interpreter.imported import imported
 from callboard.backends.interpreter.patches import install, is_installed
+from callboard.backends.system import allow_thread_stack, unlimited_reservations
 from callboard.core.job import job_here, lend_job, run_for_job
 
 if TYPE_CHECKING:
@@ -44,6 +45,7 @@ def _lending(start: Callable[..., None]) -> Callable[..., None]:
             lend_job(context)
             work = _Work(context, thread.run, is_awaited=not _serves_many(thread))
             thread.run = MethodType(lambda _: work(), thread)  # type: ignore[method-assign]  # Sentry unbinds it
+        allow_thread_stack()
         start(thread)
 
     return start_for_job
@@ -145,7 +147,8 @@ def _starting(start: Callable[..., None]) -> Callable[..., None]:
         install("asyncio.subprocess:Process", _awaiting)
         if (context := job_here()) is not None:
             run_parts(context).run.before_program()
-        start(self, *args, **kwargs)
+        with unlimited_reservations():
+            start(self, *args, **kwargs)
         all_started.add(self)
         for programs in _programs_here():
             programs.add(self)

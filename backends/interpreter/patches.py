@@ -38,7 +38,8 @@ PATCHES: Final = {
         "Such a job sleeps to the end, unless its worker process is killed first.", {"time": ("sleep",)}),
     "threads": Patch(
         "Passes the current job and step to the threads that a job uses.",
-        "A thread needs `contextvars.copy_context().run` to know them, and a stopped step does not wait for it.",
+        "A thread needs `contextvars.copy_context().run` to know them, and a stopped step does not wait for it. "
+        "Its stack counts as an allocation.",
         {"threading:Thread": ("start",), "concurrent.futures.thread:ThreadPoolExecutor": ("submit",),
          "multiprocessing.pool:ThreadPool": ("apply_async", "_map_async", "imap", "imap_unordered"),
          "anyio._backends._asyncio:AsyncIOBackend": ("run_sync_in_worker_thread",)}),
@@ -48,7 +49,8 @@ PATCHES: Final = {
         {"concurrent.futures.process:ProcessPoolExecutor": ("submit",)}),
     "subprocesses": Patch(
         "Records which job and step have started a program, and wait for it.",
-        "A timeout may leave a program running, with no warning. In a shared process its output may miss its job.",
+        "A timeout may leave a program running, with no warning. In a shared process its output may miss its job. "
+        "It inherits the limit on allocations.",
         {"subprocess:Popen": ("__init__", "wait", "communicate"),
          "asyncio.subprocess:Process": ("wait", "communicate")}),
     "async_timeouts": Patch(

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import os
 import socket
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from contextlib import AbstractContextManager
 
 READ_BYTES: Final = 64 << 10
 
@@ -124,6 +125,20 @@ def usable_cores() -> float:
 
 def reset_peak_memory() -> None:
     """Do nothing: see `process_usage`."""
+
+
+def limit_reservations(pid: int, room_bytes: int, *, is_first: bool = False) -> None:
+    """Do nothing; see `block_allocations`."""
+    del pid, room_bytes, is_first
+
+
+def allow_thread_stack() -> None:
+    """Do nothing: reservations have no limit here."""
+
+
+def unlimited_reservations() -> AbstractContextManager[None]:
+    """Return a block that does nothing: reservations have no limit here."""
+    return nullcontext()
 
 
 def block_allocations(pid: int) -> Callable[[], None] | None:

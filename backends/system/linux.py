@@ -12,7 +12,7 @@ import signal
 import socket
 import sys
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
@@ -22,13 +22,16 @@ from callboard.backends.system.posix import has_process, input_of, unnamed_file 
 from callboard.core.cluster.process_identity import GONE  # noqa: E402 - as above
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Generator, Iterator
 
 SOFT_SIGNAL: Final = signal.SIGRTMIN + 11
 """A real-time signal, as jobs may use the others themselves."""
 FULL_SYNC: Final = False
 FENCE: Final = None
 
+_OWN_LIMIT: Final = 1_021
+"""The odd bytes that mark a limit as ours, also in a fork that has inherited it. The kernel counts whole pages."""
+_STACK_BYTES: Final = 8 << 20
 _PIDFD_SEND_SIGNAL: Final = 424  # system calls; these numbers hold on every machine but Alpha
 _PIDFD_OPEN: Final = 434
 _MEMBARRIER: Final = {"x86_64": 324, "aarch64": 283, "riscv64": 283, "ppc64le": 365, "s390x": 356}
@@ -150,6 +153,45 @@ def block_allocations(pid: int) -> Callable[[], None] | None:
             resource.prlimit(pid, resource.RLIMIT_DATA, before)
 
     return lift
+
+
+def limit_reservations(pid: int, room_bytes: int, *, is_first: bool = False) -> None:
+    """Make a process's allocations fail beyond `room_bytes` more than it has reserved now.
+
+    Only a call with `is_first` limits a process that has no limit. One from elsewhere, such as `ulimit -d`, stays.
+    """
+    with suppress(OSError, ValueError, IndexError):  # it has just ended, or is another user's: the poll still holds it
+        soft, hard = resource.prlimit(pid, resource.RLIMIT_DATA)
+        if _is_own_limit(soft, hard) or (is_first and soft == resource.RLIM_INFINITY):
+            pages = int(_read(f"{pid}/statm").split()[5]) + room_bytes // resource.getpagesize()
+            resource.prlimit(pid, resource.RLIMIT_DATA, (pages * resource.getpagesize() + _OWN_LIMIT, hard))
+
+
+def _is_own_limit(soft: int, hard: int) -> bool:
+    return hard == resource.RLIM_INFINITY != soft and soft % resource.getpagesize() == _OWN_LIMIT
+
+
+def allow_thread_stack() -> None:
+    """Raise this process's `limit_reservations` by the stack of a thread that is about to start."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
+    if _is_own_limit(soft, hard):
+        stack_bytes = max(resource.getrlimit(resource.RLIMIT_STACK)[0], _STACK_BYTES)
+        resource.prlimit(0, resource.RLIMIT_DATA, (soft + stack_bytes - stack_bytes % resource.getpagesize(), hard))
+
+
+@contextmanager
+def unlimited_reservations() -> Generator[None]:
+    """Lift this process's `limit_reservations` while it starts a program: a browser reserves far more than it uses."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
+    if not _is_own_limit(soft, hard):
+        yield
+        return
+    try:
+        resource.prlimit(0, resource.RLIMIT_DATA, (hard, hard))
+        yield
+    finally:
+        if resource.getrlimit(resource.RLIMIT_DATA) == (hard, hard):  # else the node has blocked allocations meanwhile
+            resource.prlimit(0, resource.RLIMIT_DATA, (soft, hard))
 
 
 def open_pidfd(pid: int) -> int:

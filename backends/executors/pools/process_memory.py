@@ -1,6 +1,7 @@
 """The memory limit of worker processes and their programs. It counts memory in use, beyond what the app's start took.
 
 No limit of the kernel does that without a cgroup, so the node polls: the closer a process is to its limit, the sooner.
+An allocation that is far too large is refused beforehand: once it is granted, only a kill can stop its filling.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.backends.executors.options import MIB
 from callboard.backends.executors.pools.pool_jobs import OVER_MEMORY
-from callboard.backends.system import LINUX, block_allocations, used_bytes
+from callboard.backends.system import LINUX, block_allocations, limit_reservations, used_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -48,6 +49,8 @@ class MemoryWatch:
         self._blocks: dict[int, _Block] = {}
         self._due_s = self._listed_s = 0.0
         self._is_scheduled = False
+        self._reserve_bytes = context.host.options.memory_reserve_bytes
+        limit_reservations(link.pid, self._limit_bytes + self._reserve_bytes, is_first=True)
 
     @property
     def is_full(self) -> bool:
@@ -86,6 +89,7 @@ class MemoryWatch:
         if used <= ceiling:
             if block is not None:
                 self._blocks.pop(pid).lift()
+            limit_reservations(pid, ceiling - used + self._reserve_bytes)
         elif block is None and (lift := block_allocations(pid)) is not None:
             used = max(used, used_bytes(pid))  # it has run on meanwhile
             self._blocks[pid] = _Block(used + max(_MARGIN_MIN_BYTES, self._limit_bytes // 4), lift)

@@ -13,7 +13,7 @@ from callboard.backends.executors.worker_process.output import exit_on_bug
 from callboard.backends.executors.worker_process.slot import Slot
 from callboard.backends.interpreter.process_state import surroundings
 from callboard.backends.interpreter.statements import interrupt_statements
-from callboard.backends.system import boot_ns, waiting_for
+from callboard.backends.system import allow_thread_stack, boot_ns, waiting_for
 from callboard.backends.waker import Waker
 
 if TYPE_CHECKING:
@@ -70,6 +70,7 @@ class ThreadProcess(WorkerProcess):
             free = [number for number in range(slots) if number not in self._slots]
             for number in free[: max(slots - len(self._slots), 0)]:
                 slot = self._slots[number] = Slot(self, number, AsyncRunner(), surroundings.after_job)
+                allow_thread_stack()  # also if the patch of threads is disabled
                 threading.Thread(target=self._work, args=(slot,), name=f"slot-{number}", daemon=True).start()
             self._wakeup.size = len(self._slots)
             for slot in self._slots.values():

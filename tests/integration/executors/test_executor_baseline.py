@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import nativekit
 import pytest
 from executor_kit import DEADLINE_S, running
@@ -17,9 +19,17 @@ KEPT = []
 def load(): KEPT.append(b"w" * (int(os.environ.get("MODEL_MB", 0)) << 20))
 @callboard.job
 def reserves():
-    with mmap.mmap(-1, 1 << 30, flags=mmap.MAP_PRIVATE), ThreadPoolExecutor(64) as pool:
-        list(pool.map(time.sleep, [0.6] * 64))  # longer than two polls
+    with mmap.mmap(-1, 200 << 20, flags=mmap.MAP_PRIVATE), ThreadPoolExecutor(200) as pool:
+        list(pool.map(time.sleep, [0.6] * 200))  # longer than two polls
         bytearray(30 << 20)
+    subprocess.run([sys.executable, "-c", "import mmap; mmap.mmap(-1, 1 << 30, flags=mmap.MAP_PRIVATE)"], check=True)
+@callboard.job
+def falls_back(size_mb):
+    try:
+        b"w" * (size_mb << 20)
+    except MemoryError:
+        return
+    raise AssertionError("it was granted")
 @callboard.job
 def fills():
     reserved = mmap.mmap(-1, 2 << 30, flags=mmap.MAP_PRIVATE)
@@ -86,8 +96,31 @@ def test_neither_a_hooks_memory_nor_reserved_addresses_count(tmp_path):
 
 
 def test_a_job_that_fills_what_it_has_reserved_is_killed(tmp_path):
-    with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100) as rig:
+    with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100,
+                 child_memory_reserve_mb=3_000) as rig:
         assert "it took more memory than 100 MiB" in rig.run("fills").error.message
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize(("kind", "reserve_mb", "size_mb"), [
+    ("process", None, 400), ("thread", None, 400), ("asyncio", None, 400), ("process", 1, 120)])
+def test_a_job_catches_the_memory_error_of_one_large_allocation(tmp_path, kind, reserve_mb, size_mb):
+    with running(kind, 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100,
+                 child_memory_reserve_mb=reserve_mb) as rig:
+        for _ in range(2):
+            end = rig.run("falls_back", size_mb=size_mb)
+            assert end.kind == EndKind.COMPLETED, end.error
+        assert len(rig.recorder.of("child.started")) == 1
+
+
+@pytest.mark.linux
+def test_a_thread_pool_may_grow_by_more_stacks_than_it_may_allocate(tmp_path):
+    with running("thread", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100,
+                 disabled_patches=("threads",)) as rig:
+        complete_in_one_process(rig, "caches")
+        rig.pool.resize(200)
+        threads = Path(f"/proc/{rig.recorder.of('child.started')[0].pid}/task")
+        eventually(lambda: len(list(threads.iterdir())) > 200, DEADLINE_S, "it has its threads")
 
 
 @pytest.mark.linux
