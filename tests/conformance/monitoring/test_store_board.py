@@ -9,6 +9,8 @@ from storekit import BOOM, Rig, ids, job
 
 from callboard.actors.leader import workflows as leader_workflows
 from callboard.core.errors import InvalidArgument
+from callboard.core.kv.values import Change, Move
+from callboard.core.lifecycle import Event
 from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import DueTime, JobState, MinuteEntry, NewJob, OutcomeKind, WaitingCount
 from callboard.core.storage.ids import FLOW_NAME
@@ -265,3 +267,19 @@ def test_entry_is_filed_under_the_minute_it_describes(rig: Rig):
     rig.store.record_minute("b", 5 * 60_000, b"long before")
     assert [(entry.minute, entry.part) for entry in rig.store.minutes(minute - 10, minute)] == [
         (minute - 5, "b"), (minute - 1, "a")]
+
+
+def test_wrappers_are_left_out_of_each_queues_counts_within_the_scan(rig: Rig, monkeypatch):
+    flows = {"run-of-job.a": "q", "run-of-job.b": "x", "run-of-job.c": "x", "run-of-job.d": "x", "own": "q"}
+    rig.store.push([NewJob(name, FLOW_NAME, queue, pack_body([]), waits=True) for name, queue in flows.items()])
+    for name in ("run-of-job.a", "run-of-job.b", "own"):
+        rig.clock.advance(1.0)
+        rig.store.apply_changes([Change(moves=[Move(name, Event.GIVE_UP, error=b"\x90")])])
+
+    def counted(*queues: str) -> list[tuple[int, int, int, int]]:
+        return [(one.delayed, one.waiting_wrappers, one.failed, one.failed_wrappers)
+                for one in rig.store.job_counts(queues or None)]
+
+    assert (counted(), counted("x", "unknown")) == ([(0, 0, 1, 1), (0, 2, 0, 1)], [(0, 2, 0, 1), (0, 0, 0, 0)])
+    monkeypatch.setattr("callboard.core.storage.wrappers.SCAN_MAX", 2)
+    assert counted() == [(0, 0, 2, 0), (0, 2, 0, 1)]

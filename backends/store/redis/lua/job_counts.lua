@@ -1,27 +1,34 @@
--- needs: reading, queue_counts
+-- needs: wait_lists, values, queue_counts
 -- Arg = {queues (or false for all), until_ms, limit}. Returns the queues' counts, then the waiting wrappers and the
--- failed ones, each as {queue, wrappers}; see core/storage/wrappers.py.
+-- failed ones, each as {queue, wrappers}; see core/storage/wrappers.py. Loading whole jobs would block the server.
 local LIMIT = A[Arg.limit]
 
-local function wrappers_among(ranges)
-  local chosen, by_queue, out = {}, {}, {}
+-- Return the ids of children among these ranges, without the ids of their steps' jobs.
+local function children_among(ranges)
+  local ids, find = {}, string.find
   for _, range in ipairs(ranges) do
-    local id = id_in(range)
-    if begins(id, CHILD_PREFIX) and not string.find(id, '~', 1, true) then chosen[#chosen + 1] = range end
+    if find(range, CHILD_PREFIX, ID_START, true) == ID_START and not find(range, '~', ID_START, true) then
+      ids[#ids + 1] = cut(range, ID_START)
+    end
   end
-  for _, r in ipairs(jobs_of(chosen)) do
-    if r and r.batch[Batch.name] == FLOW_NAME then by_queue[r.queue] = (by_queue[r.queue] or 0) + 1 end
-  end
-  for queue, n in pairs(by_queue) do out[#out + 1] = {queue, n} end
-  return out
+  return ids
 end
 
-local waiting = {}
+local waiting, left = {}, LIMIT
 for _, wait_list in ipairs(wait_lists_of(LIST_FLOW, LIMIT)) do
-  if #waiting >= LIMIT then break end
-  for _, range in ipairs(CALL('ZRANGE', P .. 'waits:' .. wait_list, 0, LIMIT - #waiting - 1)) do
-    waiting[#waiting + 1] = range
+  if left <= 0 then break end
+  local ranges = CALL('ZRANGE', P .. 'waits:' .. wait_list, 0, left - 1)
+  waiting[#waiting + 1], left = {cut(wait_list, #LIST_FLOW + 1), #children_among(ranges)}, left - #ranges
+end
+
+local newest = CALL('ZREVRANGEBYSCORE', P .. 'over:failed', exactly(A[Arg.until_ms]), '-inf', 'LIMIT', 0, LIMIT)
+local by_queue, failed = {}, {}
+for _, data in ipairs(fields(P .. 'packs', children_among(newest))) do
+  local batch = data and peek_batch(data)
+  if batch and batch[Batch.name] == FLOW_NAME then
+    local queue = tostring(batch[Batch.queue])
+    by_queue[queue] = (by_queue[queue] or 0) + 1
   end
 end
-local failed = CALL('ZREVRANGEBYSCORE', P .. 'over:failed', exactly(A[Arg.until_ms]), '-inf', 'LIMIT', 0, LIMIT)
-return reply(counts_of(A[Arg.queues]), wrappers_among(waiting), wrappers_among(failed))
+for queue, wrappers in pairs(by_queue) do failed[#failed + 1] = {queue, wrappers} end
+return reply(counts_of(A[Arg.queues]), waiting, failed)
