@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 
 POLL_S: Final = 0.005
 """Delay from a start to the first check. Shorter runs are never marked, and cost no store call."""
-CHECK_MAX_S: Final = 1.0
-"""Maximum interval between checks while a job has not started."""
+CHECK_MAX_S: Final = 0.1
+"""Maximum interval between checks while a job has not started. A measured wait can be too long by this much."""
 AGE_S: Final = 0.004
 """Minimum time between first seeing a run as started and marking it."""
 RETRY_S: Final = (0.05, 2.0)

@@ -17,7 +17,7 @@ from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.messages import RetryFailed
 from callboard.core.monitoring.causes import fold_frames
 from callboard.core.monitoring.forecast import ends_ms
-from callboard.core.monitoring.job_waits import is_unstarted, run_waits, waiting_since_ms
+from callboard.core.monitoring.job_waits import describe_waits, is_unstarted, run_waits, waiting_since_ms
 from callboard.core.monitoring.previews import MASK, is_secret, preview
 from callboard.core.monitoring.search import typed
 from callboard.core.records import JobState, Token
@@ -342,8 +342,8 @@ def _facts(context: PageContext, record: JobRecord) -> list[tuple[str, str]]:
     facts = [("Pushed", f"{context.times.at(record.pushed_ms, '%a %d %b, %H:%M:%S')}"),
              ("Attempts", f"{view.attempts:,}{most}"), ("Lost runs", f"{view.losses:,}"),
              ("Priority", f"{view.priority}")]
-    if (runs := run_waits(record)) and (waited_ms := runs[-1].waited_ms) is not None:
-        facts.insert(1, ("Waited", span(waited_ms) + " before its last run" * (len(runs) > 1)))
+    if waited := describe_waits(record):
+        facts.insert(1, ("Waited", waited))
     facts[:0] = [(name.capitalize(), text) for name, text in option_texts(record).items()
                  if name not in {"tags", "keys", "serial"}]  # these are links
     if view.progress is not None:

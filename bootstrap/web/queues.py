@@ -265,10 +265,21 @@ def _rows(context: PageContext, queue: QueueView, line: QueueLine, rates: Pace |
                     charts.bars(line.completed, line.failed, "Finished by the minute"),
                     f"{count(new, 'new one')} a minute" if new else ""),
         ForecastRow("Wait before start", "longest of each minute", snapshot.age(queue.waits.due_since_ms),
-                    charts.waits(line.wait_s, "The longest wait of each minute"), "dotted: 1 min", faint=True),
+                    charts.waits(_longest_waits(context, queue.queue, line), "The longest wait of each minute"),
+                    "dotted: 1 min", faint=True),
         ForecastRow("Slots busy", "", queue.busy,
                     charts.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")),
     ]
+
+
+def _longest_waits(context: PageContext, queue: str, line: QueueLine) -> list[float | None]:
+    """Return each minute's longest wait, among the jobs that started in it and those that still waited at its end."""
+    found: list[float | None] = []
+    for minute, unfinished_s in enumerate(line.wait_s, context.now.history.first):
+        jobs = context.now.runs[minute].jobs if minute in context.now.runs else {}
+        waits_s = [runs.longest_wait_s for key, runs in jobs.items() if key[0] == queue and runs.waits]
+        found.append(max(waits_s if unfinished_s is None else [unfinished_s, *waits_s], default=None))
+    return found
 
 
 def _choices(context: PageContext, queue: QueueView, rates: Pace | None, slots: Sequence[int]) -> list[Choice]:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import threading
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.monitoring.minutes import MINUTE_MS, History
+from callboard.core.monitoring.throughput import minute_runs
 from callboard.core.text.printable import elapsed
 from callboard.reads.periods import Periods
 from callboard.web.failed import PAST_MINUTES, Failures
@@ -15,9 +17,10 @@ from callboard.web.redaction import NodeNames
 from callboard.web.stream_tail import StreamTail
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
 
     from callboard.client import Client
-    from callboard.core.monitoring.throughput import Series
+    from callboard.core.monitoring.throughput import MinuteRuns
     from callboard.core.ports import JobStore
     from callboard.core.records import DueTime, MinuteEntry, ScheduleRow
     from callboard.status import QueueView, Status
@@ -38,6 +41,7 @@ class Snapshot:
         now_ms: The store's clock.
         history: The last hour's complete minutes.
         due: The next delayed jobs.
+        runs: The executions by minute, up to the current one.
     """
 
     now_ms: int
@@ -46,6 +50,7 @@ class Snapshot:
     schedules: tuple[ScheduleRow, ...]
     due: tuple[DueTime, ...]
     failed: Failed
+    runs: Mapping[int, MinuteRuns]
 
     def age(self, since_ms: int | None) -> str:
         """Format the time elapsed since `since_ms`, or return "" for None."""
@@ -57,25 +62,30 @@ class Snapshot:
 
 
 class Past:
-    """A cache of the last hour's statistics. Settled minutes are read once."""
+    """A cache of the last hour's statistics. Settled minutes are read and summed once."""
 
     def __init__(self) -> None:
         """Start empty."""
         self._lock = threading.Lock()
-        self._entries: dict[tuple[int, str], MinuteEntry] = {}
+        self._entries: dict[int, list[MinuteEntry]] = {}
+        self._runs: dict[int, MinuteRuns] = {}
         self._until = 0
 
-    def read(self, store: JobStore, now_ms: int) -> History:
-        """Return the history up to the last complete minute."""
-        last = now_ms // MINUTE_MS - 1
-        first = last - PAST_MINUTES + 1
+    def read(self, store: JobStore, now_ms: int) -> tuple[History, dict[int, MinuteRuns]]:
+        """Return the history up to the last complete minute, and the runs by minute up to the current one."""
+        current = now_ms // MINUTE_MS
+        first = current - PAST_MINUTES
         with self._lock:
-            known = self._until if first <= self._until <= last else first
-            for entry in store.minutes(max(first, known - _LATE_MINUTES), last):
-                self._entries[entry.minute, entry.part] = entry
-            self._until = last
-            self._entries = {key: entry for key, entry in self._entries.items() if key[0] >= first}
-            return History(self._entries.values(), first, last)
+            known = self._until if first <= self._until < current else first
+            read: dict[int, list[MinuteEntry]] = {}
+            for entry in store.minutes(max(first, known - _LATE_MINUTES), current):
+                read.setdefault(entry.minute, []).append(entry)
+            self._runs |= {minute: minute_runs(entries) for minute, entries in read.items()
+                           if entries != self._entries.get(minute)}
+            self._entries = {minute: entries for minute, entries in (self._entries | read).items() if minute >= first}
+            self._runs = {minute: self._runs[minute] for minute in self._entries}
+            self._until = current - 1
+            return History(chain.from_iterable(self._entries.values()), first, current - 1), dict(self._runs)
 
 
 class Kept:
@@ -83,7 +93,6 @@ class Kept:
 
     Attributes:
         failures: Failed jobs by cause.
-        few_jobs: The overview's chart of a store with few jobs, after a value that changes with them.
         searching: A lock that allows one search at a time.
     """
 
@@ -94,7 +103,6 @@ class Kept:
         self.failures = Failures()
         self.task_names = NodeNames()
         self.stream_tail = lru_cache(_STREAMS_MAX)(StreamTail)
-        self.few_jobs: tuple[object, Series | None] | None = None
         self.searching = threading.Lock()
 
 
@@ -102,11 +110,11 @@ def read_snapshot(client: Client, kept: Kept) -> Snapshot:
     """Read the store, and ask the nodes. Raises StoreUnavailable."""
     store = client.store
     now_ms = store.store_now_ms()
-    history = kept.past.read(store, now_ms)
+    history, runs = kept.past.read(store, now_ms)
     status = client.status(history)
     failed = sum(one.failed for one in store.counts()) if status.jobs.failed_jobs else 0
     return Snapshot(
-        now_ms=now_ms, status=status, history=history, schedules=store.schedules(),
+        now_ms=now_ms, status=status, history=history, runs=runs, schedules=store.schedules(),
         due=store.due_times(DUE_MAX),
         failed=kept.failures.read(store, failed, now_ms),
     )

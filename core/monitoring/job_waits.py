@@ -10,6 +10,7 @@ from callboard.core.limits.wait_lists import asked_ms_of
 from callboard.core.records import JobState
 from callboard.core.storage.history import may_have_run
 from callboard.core.storage.wait_lists import ADMIT_LATER, FOR_ADMISSION
+from callboard.core.text.printable import span
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -49,6 +50,14 @@ def run_waits(job: JobRecord) -> list[RunWait]:
     if job.token is not None and started_ms and all(run.token != job.token for run in job.history):
         found.append(RunWait(job.token, _after_runs(job.history, job.due_ms or job.pushed_ms), started_ms))
     return found
+
+
+def describe_waits(job: JobRecord) -> str:
+    """List the wait before each run, or return "" if none is known."""
+    waits_ms = [one.waited_ms for one in run_waits(job)]
+    if all(one is None for one in waits_ms):
+        return ""
+    return ", then ".join("an unknown time" if one is None else span(one) for one in waits_ms)
 
 
 def waiting_since_ms(job: JobRecord, now_ms: int) -> int | None:

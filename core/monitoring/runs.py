@@ -32,7 +32,7 @@ def bucket_of(took_s: float) -> int:
     return min(BUCKET_MAX, math.ceil(_PER_DOUBLING * math.log2(took_s / SHORTEST_S)))
 
 
-def percentile_s(buckets: Mapping[int, int], percent: int) -> float | None:
+def _percentile_s(buckets: Mapping[int, int], percent: int) -> float | None:
     """Return a percentile of a histogram by `bucket_of`, or None if it is empty."""
     left = (percent * sum(buckets.values()) + 99) // 100
     for bucket in sorted(buckets):
@@ -91,7 +91,16 @@ class Runs:
     @property
     def p95_s(self) -> float | None:
         """The 95th percentile of the durations, or None if none is known."""
-        return percentile_s(self.buckets, 95)
+        return self.duration_s(95)
+
+    def duration_s(self, percent: int) -> float | None:
+        """Return a percentile of the durations, or None if none is known."""
+        return _percentile_s(self.buckets, percent)
+
+    def wait_s(self, percent: int) -> float | None:
+        """Return a percentile of the waits, or None if none is known."""
+        found_s = _percentile_s(self.waits, percent)
+        return None if found_s is None else min(found_s, self.longest_wait_s)
 
     @property
     def chief_error(self) -> str:

@@ -1,83 +1,82 @@
-"""Completed and failed jobs over time, on an axis that fits the data."""
+"""The overview's series by minute: completed and failed jobs, their waits and their durations."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from contextlib import suppress
 from itertools import count
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.monitoring.minutes import MINUTE_MS
+from callboard.core.errors import CodecError
+from callboard.core.monitoring.rollups import KEYS_PART, by_minute, node_without_waits
+from callboard.core.monitoring.runs import all_runs, grouped, weightiest
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
-    from callboard.core.monitoring.minutes import History
+    from callboard.core.monitoring.runs import JobKey, Runs
+    from callboard.core.records import MinuteEntry
 
 BARS_MIN: Final = 12
-BARS_MAX: Final = 48
-_STEPS_S: Final = (1, 2, 5, 10, 30, 60, 120, 300, 600, 1_800, 3_600, 10_800, 21_600)
-_DAY_MS: Final = 86_400_000
+JOB_TYPES_MAX: Final = 200
+"""The most pairs of a queue and a job name that are kept of one minute. The rest count as OTHERS."""
 
 
-class JobEnd(NamedTuple):
-    """A job's end, and how long it waited for its last run if that is known."""
+class MinuteRuns(NamedTuple):
+    """One minute's executions on all nodes.
 
-    at_ms: int
-    has_failed: bool
-    wait_s: float | None
+    Attributes:
+        older_nodes: The nodes that ran jobs in it, and whose version measures no waits.
+    """
 
-
-@dataclass(slots=True)
-class Bar:
-    """The jobs of one interval, and the longest wait if one was measured."""
-
-    completed: int = 0
-    failed: int = 0
-    wait_s: float | None = None
-
-    def add(self, completed: int, failed: int, wait_s: float | None) -> None:
-        """Count further jobs."""
-        self.completed += completed
-        self.failed += failed
-        if wait_s is not None:
-            self.wait_s = max(wait_s, self.wait_s or 0.0)
+    jobs: Mapping[JobKey, Runs]
+    older_nodes: frozenset[str]
 
 
 class Series(NamedTuple):
-    """Consecutive intervals of `step_ms`, the first of which begins at `first_ms`."""
+    """The executions of a queue and a job name, or of all, in consecutive minutes from `first`.
 
-    first_ms: int
-    step_ms: int
-    bars: Sequence[Bar]
+    Attributes:
+        by_queue: The totals of that job name in each queue, which are the other choices of a queue.
+        by_name: Likewise, the totals of each job name in that queue.
+    """
+
+    first: int
+    bars: Sequence[Runs]
+    total: Runs
+    by_queue: Mapping[str, Runs]
+    by_name: Mapping[str, Runs]
+    older_nodes: Sequence[str]
 
 
-def series_of_jobs(ends: Sequence[JobEnd]) -> Series | None:
-    """Return the series from the first of these jobs to the last, or None if there are none."""
-    if not ends:
+def minute_runs(entries: Sequence[MinuteEntry]) -> MinuteRuns:
+    """Sum the reports of one minute, skipping unreadable ones."""
+    pools = [entry for entry in entries if entry.part not in {"", KEYS_PART}]
+    older: set[str] = set()
+    for entry in pools:
+        with suppress(CodecError):
+            if (node := node_without_waits(entry.data)) is not None:
+                older.add(node)
+    jobs = {key: runs for rollup in by_minute(pools)[0].values() for key, runs in rollup.jobs.items()}
+    return MinuteRuns(weightiest(jobs, JOB_TYPES_MAX), frozenset(older))
+
+
+def series_of(minutes: Mapping[int, MinuteRuns], last: int, queue: str = "", name: str = "") -> Series | None:
+    """Return the series up to minute `last`, or None if no job started or ended. Empty arguments select all.
+
+    It begins with the first minute in which any job did, so that all choices share one axis.
+    """
+    active = [minute for minute, one in minutes.items() if any(runs.ended or runs.waits for runs in one.jobs.values())]
+    if not active:
         return None
-    first_ms, last_ms = min(one.at_ms for one in ends), max(one.at_ms for one in ends)
-    least_ms = (last_ms - first_ms) // (BARS_MAX - 1)
-    step_ms = next((one * 1000 for one in _STEPS_S if one * 1000 > least_ms), (least_ms // _DAY_MS + 1) * _DAY_MS)
-    last = last_ms // step_ms
-    first = min(first_ms // step_ms, last - BARS_MIN + 1)
-    bars = [Bar() for _ in range(first, last + 1)]
-    for one in ends:
-        bars[one.at_ms // step_ms - first].add(int(not one.has_failed), int(one.has_failed), one.wait_s)
-    return Series(first * step_ms, step_ms, bars)
-
-
-def series_of_minutes(history: History) -> Series | None:
-    """Return the series of all queues from the first minute in which a job ended, or None if none did."""
-    lines = list(history.queues.values())
-    bars = [Bar() for _ in lines[0].completed] if lines else []
-    for line in lines:
-        for bar, completed, failed, wait_s in zip(bars, line.completed, line.failed, line.wait_s, strict=True):
-            bar.add(completed, failed, wait_s)
-    first = next((at for at, bar in enumerate(bars) if bar.completed or bar.failed), None)
-    if first is None:
-        return None
-    first = max(0, min(first, len(bars) - BARS_MIN))
-    return Series((history.first + first) * MINUTE_MS, MINUTE_MS, bars[first:])
+    first = min(*active, last - BARS_MIN + 1)
+    shown = [minutes.get(minute) or MinuteRuns({}, frozenset()) for minute in range(first, last + 1)]
+    bars = [all_runs(runs for key, runs in one.jobs.items() if queue in {"", key[0]} and name in {"", key[1]})
+            for one in shown]
+    totals = grouped(row for one in shown for row in one.jobs.items())
+    return Series(first, bars, all_runs(bars),
+                  grouped((key[0], runs) for key, runs in totals.items() if name in {"", key[1]}),
+                  grouped((key[1], runs) for key, runs in totals.items() if queue in {"", key[0]}),
+                  sorted({node for one in shown for node in one.older_nodes}))
 
 
 def scale_top(highest: float) -> int:

@@ -241,7 +241,7 @@ def all_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int) -> di
 def longest_wait_s(store: JobStore, queues: Collection[str] | None) -> float:
     """Return how long the oldest due job of these queues, or of all, has waited to start. Raises StoreUnavailable."""
     now_ms = store.store_now_ms()
-    since_ms = earliest(waits.due_since_ms for queue, waits in all_waits(store, store.counts(), now_ms).items()
+    since_ms = earliest(waits.due_since_ms for queue, waits in all_waits(store, store.job_counts(), now_ms).items()
                         if queues is None or queue in queues)
     return 0.0 if since_ms is None else max(0, now_ms - since_ms) / 1000
 

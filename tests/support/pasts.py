@@ -10,8 +10,11 @@ from callboard.core.monitoring.work_tally import WorkTally
 from callboard.core.records import MinuteEntry, OutcomeKind, QueueCounts
 
 
-def pools_minute(minute, jobs, node="app-1", slots=10):
-    """Jobs: rows of queue, name, completed, seconds each; and, if any failed permanently, how many and the kind."""
+def pools_minute(minute, jobs, node="app-1", slots=10, waits_s=()):
+    """Jobs: rows of queue, name, completed, seconds each; and, if any failed permanently, how many and the kind.
+
+    Each row also gets one run for each of `waits_s`, which started after that time.
+    """
     tally = WorkTally()
     tally.see(slots, 0.0)
     for queue, name, completed, took_s, *failed in jobs:
@@ -19,6 +22,8 @@ def pools_minute(minute, jobs, node="app-1", slots=10):
         if failed:
             tally.count(queue, name, OutcomeKind.FAILED, *failed)
         tally.took(queue, name, took_s, completed + (failed[0] if failed else 0))
+        for wait_s in waits_s:
+            tally.waited(queue, name, wait_s)
     return MinuteEntry(minute, f"{node}:default", tally.report(node, "default", slots, 60.0))
 
 

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 
+import pasts
 import pytest
 from browser import PHONE, WIDE, browsers
+from numberskit import read
 from webkit import EVIL, Board, served
 
 import callboard
 from callboard import testing
 from callboard.config.settings import DEFAULT_STORE
-from callboard.core.monitoring.minutes import History
-from callboard.core.monitoring.throughput import BARS_MAX, BARS_MIN, JobEnd, series_of_jobs, series_of_minutes
+from callboard.core.codec import decode, encode
+from callboard.core.monitoring.throughput import BARS_MIN, minute_runs, series_of
+from callboard.web.activity import CHOICES_MAX, SLOWEST_MAX
 from callboard.web.application import Site
 from callboard.web.filters import search_for
 
@@ -39,20 +43,67 @@ def run(queue, *pages):
     return ids
 
 
-@pytest.mark.parametrize(("span_s", "step_s"), [(0, 1), (46, 1), (47, 2), (3_600, 120), (30 * 86_400, 86_400)])
-def test_axis_fits_the_jobs(span_s, step_s):
-    series = series_of_jobs([JobEnd(999, has_failed=True, wait_s=2),
-                             JobEnd(999 + span_s * 1000, has_failed=False, wait_s=1)])
-    assert (series.step_ms, BARS_MIN <= len(series.bars) <= BARS_MAX) == (step_s * 1000, True)
-    assert (series.bars[-1].completed, [bar.wait_s for bar in series.bars if bar.failed]) == (1, [2])
+def report(queue, jobs, ago=0, **more):
+    """Store a pool's report of the current minute, or of an earlier one."""
+    entry = pasts.pools_minute(queue.store.store_now_ms() // 60_000 - ago, jobs, **more)
+    pasts.write(queue.store, [entry])
+    return entry
 
 
-def test_axis_of_minutes_begins_with_the_first_job_and_sums_the_queues():
-    history = History((), 100, 159)
-    assert series_of_minutes(history) is None
-    history.queue("a").completed[40] = history.queue("b").completed[40] = 3
-    series = series_of_minutes(history)
-    assert (series.first_ms, len(series.bars), series.bars[0].completed) == (140 * 60_000, 20, 6)
+def chart(page, name):
+    return read(page, f'section class="sheet pad" id="{name}"')
+
+
+def test_axis_begins_with_the_first_job_and_sums_the_queues():
+    jobs = [("a", "x", 3, 1.0), ("b", "x", 3, 1.0)]
+    minutes = {140: minute_runs([pasts.pools_minute(140, jobs), pasts.leaders_minute(140)])}
+    assert series_of({}, 159) is None
+    series = series_of(minutes, 159)
+    assert (series.first, len(series.bars), series.bars[0].completed) == (140, 20, 6)
+    assert len(series_of(minutes, 140).bars) == BARS_MIN
+
+
+def test_charts_show_measured_times_of_the_current_minute_by_queue_and_name(queue):
+    report(queue, [("emails", EVIL, 20, 0.1)], waits_s=[1.0] * 18 + [8.0, 40.0])
+    report(queue, [("reports", "sum", 1, 30.0), ("emails", "sum", 1, 30.0)], node="app-2", waits_s=[0.0])
+    board = Board(DEFAULT_STORE)
+    page = board.page()
+    assert re.search(r"\d\d:\d\d: median 1.0 s, p95 7.9 s, longest: 40 s", chart(page, "waiting"))
+    assert re.search(r"\d\d:\d\d: median 0.1 s, p95 32 s", chart(page, "durations"))
+    assert "emails 21 1.0 s 7.9 s 40 s 0.1 s 0.1 s reports 1 ≤ 5 ms ≤ 5 ms ≤ 5 ms 32 s 32 s" in read(page)
+    assert ("<script>alert" in page, "are missing" in page) == (False, False)
+    for choice, completed in (({"queue": "emails"}, 21), ({"name": "sum"}, 2), ({"queue": "emails", "name": "sum"}, 1),
+                              ({"queue": "unknown"}, 0)):
+        assert f"minute {completed} completed" in chart(board.page(**choice), "throughput")
+    assert "95th percentile ≤ 5 ms" in chart(board.page(name="sum"), "waiting")
+
+
+def test_chart_follows_a_minute_that_is_reported_again(queue):
+    board = Board(DEFAULT_STORE)
+    for completed in (1, 5):
+        report(queue, [("emails", "send", completed, 0.1)], ago=1)
+        board.site._reads.renew()
+        assert f"minute {completed} completed" in chart(board.page(), "throughput")
+
+
+def test_chart_names_a_node_that_measures_no_waits(queue):
+    entry = report(queue, [("emails", "send", 4, 1.0)], node="old-1")
+    *head, rows = decode(entry.data)
+    pasts.write(queue.store, [entry._replace(data=encode([*head, [row[:6] for row in rows]])),
+                              entry._replace(part="damaged", data=b"\x01")])
+    report(queue, [("emails", "send", 1, 1.0)], waits_s=[2.0])
+    page = Board(DEFAULT_STORE).page()
+    assert "Waits on old-1 are missing" in page
+    assert "minute 5 completed" in chart(page, "throughput")
+
+
+def test_page_is_bounded_with_thousands_of_names(queue):
+    for node in range(20):
+        report(queue, [("q", f"job-{node}-{number}", 1, 0.1) for number in range(150)], node=f"n{node}", waits_s=[1.0])
+    board = Board(DEFAULT_STORE)
+    assert "3,000 completed" in board.page()
+    assert board.page().count("job-") <= 2 * (CHOICES_MAX + SLOWEST_MAX)
+    assert "may lack some runs" in board.page(name="job-7-7")
 
 
 @pytest.mark.parametrize(("text", "key", "value", "search"), [
@@ -88,12 +139,17 @@ def test_chart_follows_the_first_jobs_and_menus_find_a_steps_runs(queue, tmp_pat
         window.until("#activity", "Push your first job")
         check_widths(window, "empty")
         run(queue, 3, 3, 0, -1)
+        report(queue, [("default", "activity.ingest", 3, 0.2, 1, "PermanentError")], waits_s=[0.1, 0.1, 0.1, 2.0])
         window.until("#throughput", "3 completed")
         window.until("#latest", "failed: PermanentError")
         x, y = window.run("const box = document.querySelector('#throughput .bad').getBoundingClientRect();"
                           "return [box.x + box.width / 2, box.y + 1]")
         window.devtools("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
         window.until("#throughput g:hover text", "completed, 1 failed")
+        window.click(".menus summary", "Queue")
+        check_widths(window, "charts")
+        window.click(".menus [open] a", "default")
+        window.until(".menus", "Queue: default")
 
         window.click("#throughput a", "completed")
         for menu, choice, found in (("Step", "Split text", "3 jobs"), ("Result", "count=0", "1 job")):

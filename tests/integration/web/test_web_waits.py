@@ -103,4 +103,4 @@ def test_page_of_a_job_has_the_wait_of_each_run(board, node):
     node.end("emails", 1)
     page = read(board.page("job", id="j000000"))
     assert re.search(r"1 on n1 failed permanently: Boom [\d.]+ m?s brief .*2 on n1 completed [\d.]+ m?s brief", page)
-    assert re.search(r"Waited [\d.]+ m?s before its last run", page)
+    assert re.search(r"Waited [\d.]+ m?s, then [\d.]+ m?s", page)
