@@ -23,6 +23,7 @@ from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.stored_admission import HOLDS
 from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
+from callboard.core.records import JobState
 from callboard.core.scheduling.debounce import REQUEST, REQUEST_TTL_MS, WAIT_LIST, find_job
 from callboard.core.storage import tags
 from callboard.core.storage.ids import FLOW_NAME
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
     from callboard.core.durable.inbox import Waiter
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord, JobState, NewJob
+    from callboard.core.records import JobRecord, NewJob
 
 _EXPIRED_MAX: Final = 20
 _OTHER_KEY: Final = ("the message was not posted, as its job could not read it: this process has another payload key "
@@ -102,7 +103,9 @@ class _Post:
         _check_tenant(inbox.head, to)
         if earlier and earlier[0].position > found.now_ms:
             origin = earlier[0].data.decode(errors="replace")
-            if inbox.is_of_key or origin == head.first_message:
+            if inbox.is_of_key:
+                return self._first_reader(head, origin)
+            if origin == head.first_message:
                 return head.reader or origin
         if stored and stored[0].data.startswith(SEALED):
             raise UsageError(_OTHER_KEY)
@@ -124,6 +127,15 @@ class _Post:
                                             [Expect(REQUEST, entry_id, earlier[0].version if earlier else ABSENT)]))
         seen = WakeSnapshot(found.now_ms, {} if state is None else {head.reader: state}, ())
         return reader if self._write(_joined(change, more), waiter, seen) else ""
+
+    def _first_reader(self, head: Head, origin: str) -> str:
+        """Return the reader that the first post returned, since a query finds the reply from there, if that is kept."""
+        if head.reader in ("", origin):
+            return origin
+        first = self._store.job(origin)
+        is_kept = first is not None and first.state is not JobState.FORGOTTEN
+        is_own = first is not None and tenant_and_keys(first.key_spec)[0] == tenant_and_keys(head.key_spec)[0]
+        return origin if is_kept and is_own else head.reader
 
     def _shard(self, inbox: Inbox) -> int:
         """Return the thread's shard. If another post came first there, move to one that was idle meanwhile."""

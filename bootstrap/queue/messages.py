@@ -92,7 +92,8 @@ class QueueMessages(QueuePushes):
             connection: Refused: a post can't join a transaction.
 
         Returns:
-            The id of the job that reads the inbox now.
+            The id of the job that reads the inbox now. A repeated post returns the same as the first, unless that job
+            was pruned.
 
         Raises:
             NotFound: The job does not exist, has ended, or is still being debounced.

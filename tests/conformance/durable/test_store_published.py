@@ -137,6 +137,18 @@ def test_a_reply_comes_from_the_later_reader_that_took_the_request(engine):
         queue.query(last, "a", 0)  # an earlier reader's reply is to an earlier request
 
 
+def test_a_repeated_post_gets_the_first_reply_after_its_reader_has_continued(engine):
+    def post_all():
+        return {request: engine.queue.post(reader.bind(), request, id=request) for request in "ab"}
+
+    first = post_all()
+    engine.work()
+    replies = [engine.queue.query(job_id, request, 0) for request, job_id in first.items()]
+    assert [engine.queue.query(job_id, request, 0) for request, job_id in post_all().items()] == replies
+    engine.rig.store.prune_finished()
+    assert engine.queue.job(post_all()["a"]).state == "waiting", "a pruned reader's id is of no use"
+
+
 def test_a_failed_reader_fails_only_the_request_that_it_took(engine):
     (first,) = {engine.queue.post(reader.bind(), request) for request in ("fail", "b")}
     engine.work()
