@@ -40,7 +40,7 @@ _CAUTIONS: Final = {
     "rerun": "The id stays: a service that has seen it as an idempotency key may return its first answer.",
     "cancel": "Waiting jobs end at once, running ones are stopped, and compensations run."}
 _FAILED_CHILDREN: Final = {
-    "fork": "The old child stays in the failed list: forget it, or a retry of all failed jobs does its work twice.",
+    "fork": "The old child stays in the failed list, and a retry of all failed jobs skips it.",
     "rerun": "The old child is deleted from the failed list, so that no retry does its work twice."}
 _OTHER_STATE: Final = {"fork": "not ended (use rerun)", "rerun": "completed or cancelled (use fork)",
                        "cancel": "already ended"}

@@ -2,7 +2,7 @@
 
 | kind | id | list | data |
 |---|---|---|---|
-| `data` | `fork` and a job | that job | the id of its latest fork |
+| `data` | `fork` and a job | that job | the id of its latest fork; for a failed child, of the fork that repeats it |
 | `data` | `original` and a fork | that fork | the id of the job that it was made of |
 """
 
@@ -35,7 +35,9 @@ from callboard.core.execution.run_entries import (
     stream_id,
     undone_id,
 )
+from callboard.core.kv.compare_and_set import move_guard
 from callboard.core.kv.kinds import AWAITS, DATA, EVENT, PROGRESS, REFUSED, SAGA, STEP
+from callboard.core.kv.store import entries_by_id
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Move, Put
 from callboard.core.leader.retry_now import due_now
 from callboard.core.lifecycle import FINISHED, HELD, LIVE, Event
@@ -59,6 +61,8 @@ if TYPE_CHECKING:
 Action = Literal["fork", "rerun"]
 STATES: Final = {"fork": FINISHED, "rerun": LIVE | {JobState.FAILED}}
 """The jobs that each action is for."""
+HAS_FORKED: Final = "fork"
+"""The guard that exists once a fork has taken over the work of a failed job."""
 _FORK: Final = "fork "
 _ORIGINAL: Final = "original "
 _RERUN: Final = "rerun "
@@ -92,6 +96,11 @@ def repairs_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, str]:
     found = store.read_entries([ByIds(DATA, [prefix + job_id for job_id in job_ids]) for prefix in words]).entries
     return {one.id.removeprefix(prefix): words[prefix] for prefix, entries in zip(words, found, strict=True)
             for one in entries}
+
+
+def forked_among(store: KvStore, job_ids: Sequence[str]) -> set[str]:
+    """Return those of these jobs whose work a fork does. Without any, the store is not called."""
+    return {one.list_name for one in entries_by_id(store, DATA, [_FORK + job_id for job_id in job_ids]).values()}
 
 
 def digest_of(*parts: object) -> str:
@@ -386,5 +395,8 @@ def _release(restart: Restart, fork_id: str, is_new: Sequence[Expect]) -> list[C
               Put(DATA, _ORIGINAL + fork_id, job_id.encode(), fork_id)]
     if named(history, history_format.WARNING):
         writes.append(put_warned(fork_id))
+    if restart.failed_children or restart.stored.job.state is JobState.FAILED:
+        writes.append(move_guard(HAS_FORKED))
     return [Change(writes, is_new, moves=[Move(fork_id, Event.BEGIN, needed=True)], owner=fork_id),
-            Change([Put(DATA, _FORK + job_id, fork_id.encode(), job_id)], is_new, owner=job_id)]
+            *(Change([Put(DATA, _FORK + replaced, fork_id.encode(), replaced)], is_new, owner=replaced)
+              for replaced in (job_id, *restart.failed_children))]

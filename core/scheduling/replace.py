@@ -14,18 +14,18 @@ from callboard.core.durable.children import ancestors_of
 from callboard.core.errors import Conflict, WriteOutcomeUnknown
 from callboard.core.execution.run_entries import TOPIC, put_saga
 from callboard.core.job import job_here
-from callboard.core.kv.compare_and_set import TRIES_MAX, ask_guard, move_guard
+from callboard.core.kv.compare_and_set import TRIES_MAX, move_guard
 from callboard.core.kv.kinds import DATA, REPLACING
 from callboard.core.kv.store import scan
 from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Move, Put
 from callboard.core.lifecycle import LIVE, Event
-from callboard.core.records import JobState, PushReceipt, Retried
+from callboard.core.records import JobState, PushReceipt
 from callboard.core.scheduling import replacements
 from callboard.core.scheduling.replacements import NO_PUSHER, Pusher, Replacement, Request, put_replacement
 from callboard.core.scheduling.stored_cron import WRITTEN
 from callboard.core.storage import tags
 from callboard.core.storage.ids import flow_of
-from callboard.core.storage.job_states import in_parts, states_of
+from callboard.core.storage.job_states import states_of
 from callboard.core.storage.push_errors import after_push, may_be_pushed
 from callboard.core.workflows.reused_ids import remove_earlier_jobs
 
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
-    from callboard.core.ports.operators import ProgressCallback
     from callboard.core.records import Epoch, JobRecord, NewJob
 
 _PART: Final = 100
@@ -146,21 +145,3 @@ def live_holder(store: JobStore, key: str) -> str | None:
     return next((job_id
                  for job_id, state in states_of(store, [one.list_name for one in latest]).items() if state in LIVE),
                 None)
-
-
-def retry_all_failed(store: JobStore, queue: str | None, until_ms: int | None,
-                     on_progress: ProgressCallback | None) -> Retried:
-    """Do as `JobStore.retry_all_failed`, but keep the jobs that were replaced: stores don't know of that."""
-    found, failed, before = store.read_entries([ask_guard(replacements.IN_USE)]), list[str](), None
-    while found.entries[0] and (page := store.jobs(JobState.FAILED, queue, _PART, before)):
-        failed += [job.id for job in page if until_ms is None or (job.finished_ms or 0) <= until_ms]
-        before = page[-1].id
-    if not (replaced := replacements.successors_of(store, failed)):
-        return store.retry_all_failed(queue, until_ms=until_ms, told=on_progress)
-    jobs, kept = 0, len(replaced)
-    for part in in_parts([job_id for job_id in reversed(failed) if job_id not in replaced]):
-        done = store.retry_these(dict.fromkeys(part))
-        jobs, kept = jobs + done.jobs, kept + done.kept
-        if on_progress is not None:
-            on_progress(done.jobs)
-    return Retried(jobs, kept)

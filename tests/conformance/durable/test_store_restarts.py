@@ -6,10 +6,12 @@ import pytest
 from durable_rig import DAY_S, Days
 
 import callboard
+from callboard.actors.admin.commands import execute
 from callboard.core.body import read_body
 from callboard.core.durable import restarts
 from callboard.core.errors import Conflict
 from callboard.core.kv.kinds import OF_A_JOB
+from callboard.core.messages import RetryAllFailed, RetryJobs
 from callboard.core.records import JobState
 
 LOG = []
@@ -183,3 +185,24 @@ def test_rerun_takes_only_the_children_that_it_replaces_off_the_failed_list(engi
     engine.queue.failed.retry_all()
     engine.work()
     assert LOG == [5, 1]
+
+
+@pytest.mark.parametrize("forgets_parent", [False, True])
+@pytest.mark.parametrize("by_ids", [False, True])
+def test_retry_of_all_skips_a_forked_job_and_the_children_that_its_fork_replaces(engine, rig, forgets_parent, by_ids):
+    job_id = pushed(engine, 61, job=payout.bind("abandon"))
+    fork_id = engine.queue.fork(job_id, "amount")
+    engine.work()
+    assert (engine.result(fork_id), LOG) == (None, [5])
+    if forgets_parent:
+        engine.queue.failed.forget(job_id)
+    failed = tuple(job.id for job in rig.store.jobs(JobState.FAILED, None, 100, None))
+    done = execute(rig.store, RetryJobs(failed) if by_ids else RetryAllFailed(None))
+    engine.work()
+    assert (LOG, "a fork does their work" in done.text) == ([5, 1], True)
+    if not by_ids:
+        assert (done.count, done.text[:16]) == (1, f"{3 - forgets_parent} remain failed:")
+    if not forgets_parent:
+        engine.queue.failed.retry(job_id)
+        engine.work()
+        assert LOG == [5, 1, -5]
