@@ -251,7 +251,8 @@ class JobContext(NamedTuple):
             what: A `Job` instance, `function.bind(...)`, or a `Workflow`.
             **options: The options of `queue.push`, except `id` and `unique`. The tenant defaults to this job's. With
                 `parent_close_policy="cancel"`, the child is cancelled when this job fails permanently, expires or is
-                cancelled. If it has completed by then, a strict job runs its compensations.
+                cancelled. If it has completed by then, a strict job runs its compensations. `"cancel_always"` also
+                cancels a child that has not ended when this job completes. With the default, `"abandon"`, it goes on.
 
         Returns:
             The child's result.

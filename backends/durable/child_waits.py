@@ -6,7 +6,7 @@ import re
 from functools import lru_cache
 from hashlib import sha256
 from itertools import count
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.durable.step_history import store_of_jobs
 from callboard.backends.durable.waits import Checkpoint, Wait
@@ -15,7 +15,14 @@ from callboard.backends.executors.stop_signal import node_signal
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import read_body
 from callboard.core.durable.children import Link, only_job_of, put_link
-from callboard.core.durable.dependents import has_completed_sagas, is_ending, put_dependent, put_mark
+from callboard.core.durable.dependents import (
+    has_completed_sagas,
+    is_ending,
+    put_cancel_always,
+    put_dependent,
+    put_mark,
+    read_children,
+)
 from callboard.core.durable.ending import Dependent, Mark, Role
 from callboard.core.durable.events import Awaited
 from callboard.core.durable.history_format import Begun
@@ -44,6 +51,7 @@ if TYPE_CHECKING:
     from callboard.backends.executors.stop_signal import NodeStopSignal
     from callboard.core.records import JobRecord, NewJob
 
+_CLOSE_POLICIES: Final = ("abandon", "cancel", "cancel_always")
 
 
 def _turn_kept(state: RunState) -> list[Put]:
@@ -76,8 +84,10 @@ class Child(Checkpoint):
         self._options = dict(options)
         self.pushed_name = ""
         self._policy = self._options.pop("parent_close_policy", None) or "abandon"
-        if self._policy not in ("abandon", "cancel"):
-            raise InvalidArgument(f"parent_close_policy is 'abandon' or 'cancel', not {self._policy!r}")
+        if self._policy not in _CLOSE_POLICIES:
+            raise InvalidArgument("parent_close_policy is 'abandon', 'cancel' or 'cancel_always', not "
+                                  f"{self._policy!r}")
+        self._is_bound = self._policy != "abandon"
 
     def restore(self) -> None:
         """See `Wait`. It stays new until its push is known to have arrived."""
@@ -127,7 +137,9 @@ class Child(Checkpoint):
         self._start()
 
     def _start(self, *moves: Move) -> None:
-        bound = self._dependent(Role.BOUND) if self._policy == "cancel" else []
+        bound = self._dependent(Role.BOUND) if self._is_bound else []
+        if self._policy == "cancel_always":
+            bound.append(put_cancel_always(self.job_id, self.begun.child))
         self.history.seen_alive.put(self.name, self.state.context.token, *bound, *moves)
 
     def _dependent(self, role: Role) -> list[Put]:
@@ -177,7 +189,7 @@ class Child(Checkpoint):
             self._start(Move(child, Event.REOPEN))
             self.history.write()
         else:
-            if self._policy == "cancel":
+            if self._is_bound:
                 self.discard(seen)
             self.begun, self.is_new = Begun(0), True
             self.history.pushed.drop(self.name)
@@ -224,7 +236,7 @@ class Child(Checkpoint):
     @property
     def has_early_result(self) -> bool:
         """True if its result may be taken ahead of the leader. The parent's end must not cancel such a workflow."""
-        return self._policy != "cancel" and providers.child_workflows().is_single(self._what)
+        return not self._is_bound and providers.child_workflows().is_single(self._what)
 
     def wait_in_slot(self) -> None:
         """Poll a single job that was just pushed, and take its result without waiting for the leader."""
@@ -285,13 +297,31 @@ class Child(Checkpoint):
 
     def _await_undo(self) -> None:
         """Make the job's end wait for a failed child that is still being undone."""
-        if self._policy != "cancel" and is_ending(store_of_jobs(), self.begun.child):
+        if not self._is_bound and is_ending(store_of_jobs(), self.begun.child):
             self.history.waits("run").put(self.name, self.begun, *self._dependent(Role.FAILED))
             self.history.write()
 
     def value(self) -> Any:
         """See `Wait`."""
         return child_result(decode_result(self.data))
+
+
+def leave_children(state: RunState) -> bool:
+    """Warn of the bound children that outlive a job which completes. Return True if the leader is to cancel any."""
+    history, begun = state.history, state.history.waits("run")
+    names = {child.child: name for name in begun.names()
+             if not (history.knows(name) or history.discarded.has(name)) and (child := begun.get(name)) is not None}
+    if not names:
+        return False
+    live = [one.dependent for one in read_children(store_of_jobs(), state.context.job_id, names)
+            if one.live and one.dependent.role is Role.BOUND]
+    if left := [names[one.flow] for one in live if not one.is_cancelled_always]:
+        others = f" and {len(left) - 1:,} more" * (len(left) > 1)
+        state.add_warning("child_outlives_parent", left[0], (
+            f"the job has completed before its bound child {left[0]!r}{others}, and such a child goes on: "
+            'parent_close_policy="cancel" covers only a job that does not complete; await the child, or stop it with '
+            'job.run(..., parent_close_policy="cancel_always")'))
+    return len(left) < len(live)
 
 
 def failed_for_good(state: RunState, error: BaseException) -> list[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from callboard.backends.durable.job_steps import JobSteps
 from callboard.backends.durable.job_waits import JobWaits
@@ -12,14 +12,25 @@ from callboard.backends.durable.waits import Checkpoint
 from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.system import boot_ns
 from callboard.core.durable.primitives import PRIMITIVES
+from callboard.core.durable.steps import WaitKind
+from callboard.core.durable.stored_calls import Call, stored_calls
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Sequence
+    from collections.abc import Generator, Iterable, Sequence
 
     from callboard.backends.durable.run_state import DurableCall, RunState
     from callboard.backends.durable.waits import Rank, Wait
     from callboard.core.context import JobContext
     from callboard.core.durable.events import Awaited
+    from callboard.core.durable.steps import Primitive
+
+_SENT_FROM_OUTSIDE: Final[dict[WaitKind, Primitive]] = {WaitKind.EVENT: "event", WaitKind.MESSAGE: "take"}
+
+
+def events_and_takes(awaited: Iterable[Awaited]) -> list[Call]:
+    """Return the calls among these wake-up conditions that wait for an event or a message."""
+    return list({Call(_SENT_FROM_OUTSIDE[one.what], one.name): None
+                 for one in awaited if one.what in _SENT_FROM_OUTSIDE})
 
 
 class _PastWaits(JobWaits):
@@ -29,7 +40,7 @@ class _PastWaits(JobWaits):
         super().__init__(state)
         self._until_ms = until_ms
         self._stored = frozenset(state.history.names(""))
-        self.held_at = ""
+        self.held: Sequence[Wait] = ()
 
     def rank(self, wait: Wait) -> Rank | None:
         rank = super().rank(wait)
@@ -41,9 +52,9 @@ class _PastWaits(JobWaits):
         return rank if rank and rank[0] <= self._until_ms and is_stored else None
 
     def announce(self, waits: Sequence[Wait], more: Sequence[Awaited] = ()) -> None:
-        """Register no wake-up, and only record the name."""
+        """Register no wake-up, and only record the waits."""
         del more
-        self.held_at = waits[0].name
+        self.held = waits
 
 
 class DryRun(JobSteps):
@@ -64,21 +75,34 @@ class DryRun(JobSteps):
         self.history.read()
         self._waits = self._past = _PastWaits(self, until_ms)
         self._is_asleep = is_asleep
+        self._stored = stored_calls(self.history)
         self._pending = set(self.history.last_calls)
 
-    @property
-    def held_at(self) -> str:
-        """The step or wait at which the replay has ended, or an empty string."""
-        return self._past.held_at
+    def unreached(self, asleep_in: Sequence[Call]) -> list[Call]:
+        """Return the calls of earlier runs that this one has not made. The open choices of a race are not stored."""
+        stored = list(self._stored)
+        if not (self._is_asleep or self._pending):  # it has ended before any later compensation or caught error
+            while stored and stored[-1].name not in self.history.last_calls and not self.history.knows(stored[-1].name):
+                stored.pop()
+        return [call for call in dict.fromkeys([*stored, *asleep_in]) if call not in self.reached_calls]
 
     @property
-    def unreached(self) -> list[str]:
-        """The last calls of earlier runs that this one has not made."""
-        return [name for name in self.history.last_calls if not self.has_reached(name)]
+    def begins(self) -> list[Call]:
+        """The calls at which the replay has ended, unless an earlier run has stored them."""
+        stored = set(self._stored)
+        return [call for wait in self._past.held if (call := Call(wait.primitive, wait.name)) not in stored]
+
+    def open_waits(self, *, only_endless: bool = False) -> list[Call]:
+        """Return the events and takes at which it has ended with nothing there; or only new ones without a deadline."""
+        begins = set(self.begins)
+        waits = [wait for wait in self._past.held if wait.rank(self._past.seen) is None]
+        if only_endless:
+            waits = [wait for wait in waits if wait.begun.until_ms is None and (wait.primitive, wait.name) in begins]
+        return events_and_takes(one for wait in waits for one in wait.awaited())
 
     @contextmanager
-    def _calling(self, name: str, threads: int = 0) -> Generator[DurableCall]:
-        with super()._calling(name, threads) as call:
+    def _calling(self, primitive: Primitive, name: str, threads: int = 0) -> Generator[DurableCall]:
+        with super()._calling(primitive, name, threads) as call:
             try:
                 yield call
             finally:

@@ -18,7 +18,7 @@ from callboard.backends.executors.ports import providers
 from callboard.backends.interpreter.call_sites import Unawaited, passed_values
 from callboard.backends.interpreter.process_state import in_loop
 from callboard.backends.system import boot_ns
-from callboard.core.durable.steps import describe_unstored
+from callboard.core.durable.steps import PRIMITIVE_OF, describe_unstored
 from callboard.core.errors import CodecError, PermanentError, QueueError, Snooze, TimeLimitExceeded
 from callboard.core.execution.error_groups import only_sleeps
 from callboard.core.execution.result import decode_result
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from callboard.core.definitions.definition import JobDefinition
     from callboard.core.durable.events import Reply
     from callboard.core.durable.state import Loaded
-    from callboard.core.durable.steps import FlowOfRun, Verb
+    from callboard.core.durable.steps import FlowOfRun, Primitive, Verb
     from callboard.core.records.jobs import StateSave
 
 _LAST_S: Final = 1.0
@@ -74,15 +74,17 @@ class JobSteps(RunState):
         self._inbox: RunInbox | None = None
         self._has_returned = False
         self._is_refusal_stored = False
+        self._unchecked: list[tuple[Primitive, DurableCall]] = []  # the calls that began before the history was read
 
     @contextmanager
-    def _calling(self, name: str, threads: int = 0) -> Generator[DurableCall]:
+    def _calling(self, primitive: Primitive, name: str, threads: int = 0) -> Generator[DurableCall]:
         self._check_awaited(only_dropped=True)
         with self.changed:
             call = self.claim(name)
             self.threads += threads
         try:
             stops.admit(call)
+            self._check_kinds((primitive, call))
             yield call
         except BaseException as error:
             stop = None if error is call.error else stop_in(error)  # version 1.0 stored some stops as failures
@@ -96,13 +98,25 @@ class JobSteps(RunState):
                 if self.has_ended.is_set():  # only the run's end waits for this
                     self.changed.notify_all()
 
+    def load(self) -> None:
+        """See `RunState`."""
+        super().load()
+        if self._unchecked:
+            self._check_kinds()
+
+    def _check_kinds(self, *calls: tuple[Primitive, DurableCall]) -> None:
+        with self.changed:
+            self._unchecked += calls
+            while self._unchecked and self.history.is_read:
+                self._waits.check_kind(*self._unchecked.pop(0))
+
     # Steps
 
     def call(self, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """See `Steps`."""
         from callboard.backends.durable.step_calls import StepCall  # noqa: PLC0415 - see the class
 
-        with self._calling(name, threads=1) as call:
+        with self._calling("step", name, threads=1) as call:
             self.load()
             step = StepCall(call, function, args, kwargs, passed_values(function, args, kwargs))
             while not step.has_outcome:
@@ -125,7 +139,7 @@ class JobSteps(RunState):
 
         async def astep() -> Any:
             self._unawaited.started(astep)
-            with self._calling(name) as call:
+            with self._calling("step", name) as call:
                 step = StepCall(call, function, args, kwargs, values)
                 if call.outer is not None:  # the step around it has the turn
                     await step.cancellable(self._run_nested(step))
@@ -194,6 +208,7 @@ class JobSteps(RunState):
         from callboard.backends.durable.waits import whole_result  # noqa: PLC0415 - see the class
 
         self.load()
+        self.reached_calls.add(("step", name))
         data = self.history.find(name)
         return None if data is None else decode_result(self.with_retries(partial(whole_result, data)))
 
@@ -201,7 +216,7 @@ class JobSteps(RunState):
 
     def wait(self, verb: Verb, name: str, *args: Any) -> Any:
         """See `Steps`."""
-        with self._calling(name) as call:
+        with self._calling(PRIMITIVE_OF[verb], name) as call:
             stops.wait_for_stopped(self, call)
             return self._block(self._new_wait(verb, call, args))
 
@@ -217,7 +232,7 @@ class JobSteps(RunState):
 
         async def awaited() -> Any:
             self._unawaited.started(awaited)
-            with self._calling(name) as call:
+            with self._calling(PRIMITIVE_OF[verb], name) as call:
                 call.context, call.coroutine_code = copy_context(), awaited.__code__
                 wait = self._new_wait(verb, call, args)
                 if call.outer is not None:
@@ -496,6 +511,7 @@ class JobSteps(RunState):
         if self.values is not None:  # before the state: once that is saved, the function never runs again
             self.load()
             self.values.commit()
+        stops_children = result is not None and self.history.is_saga and self._leave_children()
         if self.values is not None or self._has_unwritten_reports:
             self.history.write()
         if self._inbox is not None:
@@ -503,7 +519,12 @@ class JobSteps(RunState):
         if result is not None and self.entity is not None and (state := self.entity.changed()) is not None:
             self.entity.save(state, result())
         if self.history.is_saga:
-            self.history.notify_leader(returned=result is not None)
+            self.history.notify_leader(returned=result is not None, at_once=stops_children)
+
+    def _leave_children(self) -> bool:
+        from callboard.backends.durable.child_waits import leave_children  # noqa: PLC0415 - see the class
+
+        return leave_children(self)
 
     async def await_stopped(self) -> None:
         """Wait as `end` does for the stopped work, without blocking the event loop."""

@@ -18,6 +18,7 @@ from callboard.core.codec import decode
 from callboard.core.durable import events, gathers
 from callboard.core.durable.primitives import WORDING
 from callboard.core.durable.steps import WaitKind
+from callboard.core.durable.stored_calls import Call, kind_changes
 from callboard.core.errors import StaleToken, StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.run_entries import put_forgiven
 from callboard.core.kv.kinds import AWAITS
@@ -51,9 +52,22 @@ class JobWaits:
         self._history = state.history
         self._job_id = state.context.job_id
         self._lock = threading.RLock()
-        self._prefetched = False
+        self._prefetched = self._polls_children = False
         self._first_calls: dict[str, DurableCall] = {}
         self._stored_count: int | None = None  # the number of stored AWAITS entries; None until this run has checked
+
+    def check_kind(self, primitive: Primitive, call: DurableCall) -> None:
+        """Refuse a call that would get the outcome of another kind of call. Warn if it only has that one's name."""
+        new = Call(primitive, call.name)
+        for stored, shares_outcome in kind_changes(self._history, new, call.key):
+            if stored in self._state.reached_calls:  # it has failed or was cancelled, and so has freed its name
+                continue
+            cause = f"the job has stored {stored}, and now calls {new}"
+            if shares_outcome:
+                self._state.refuse(f"{cause}, which can't share its outcome: keep the old call until such jobs have "
+                                   "ended, or give the new one another name, under which it runs as a new one")
+            self._state.add_warning("kind_changed", call.name, f"{cause}, which begins as a new one: give it "
+                                                               "another name, or keep the old call")
 
     def block(self, wait: Wait) -> None:
         """Return if the wait is over, else raise Asleep."""
@@ -206,9 +220,14 @@ class JobWaits:
         timers = sorted((one for one in awaited if one.what is WaitKind.TIME), key=lambda one: one.until_ms or 0)
         awaited.sort(key=lambda one: one.is_gathered)  # the first entry has to stay until the job is woken
         awaited = [*(one for one in awaited if one.what is not WaitKind.TIME), *timers[:1]]
-        if len({(one.what, one.name) for one in awaited}) > events.AWAITED_MAX:
-            self._state.refuse(f"the job waits for more than {events.AWAITED_MAX:,} things at once: run its children "
-                               "as one workflow, job.run(name, callboard.group(jobs))")
+        others = {(one.what, one.name) for one in awaited if one.what is not WaitKind.JOB}
+        if len(others) > events.AWAITED_MAX:
+            self._state.refuse(f"the job waits for more than {events.AWAITED_MAX:,} events at once: post them to its "
+                               "inbox instead, and use job.take_many")
+        # Further children don't wake the job: it finds their ends after a short sleep.
+        polled = set([one for one in awaited if one.what is WaitKind.JOB][events.AWAITED_MAX - len(others) :])
+        self._polls_children = bool(polled)
+        awaited = [one for one in awaited if one not in polled]
         with self._lock:
             self._state.commit()
             self.questions.close_unreached()
@@ -224,7 +243,7 @@ class JobWaits:
         """Have the run end as a sleep, until the nearest deadline."""
         after_s = min(DELAY_MAX_S if one.until_ms is None else max(0, one.until_ms - self.seen.now_ms) / 1000
                       for one in awaited)
-        if any(one.is_gathered for one in awaited):
+        if self._polls_children or any(one.is_gathered for one in awaited):
             after_s = min(after_s, gathers.SLEEP_MAX_S)
         reason = f"{WORDING[awaited[0].what].reason} {awaited[0].name!r}"
         sleeping = self._state.sleeping or Sleeping(reason, after_s, boot_ns())

@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from callboard.backends.durable.value_buffer import ValueBuffer
     from callboard.core.context import JobContext
     from callboard.core.durable.job_warnings import WarningCode
+    from callboard.core.durable.steps import Primitive
 
 T = TypeVar("T")
 _PAUSE_S: Final = 0.5
@@ -161,6 +162,7 @@ class RunState:
         strict: True if a warning fails the job.
         retried_errors: The steps that failed in this run and get another attempt, with their errors.
         calls: The number of steps and waits so far, without nested ones.
+        reached_calls: The kind and name of each so far, also of the choices of a `wait_first`.
         threads: The number of threads that are in a step.
         attempts: The attempts whose functions are running.
         stopped_attempts: Those that were stopped, until their work has ended.
@@ -189,6 +191,7 @@ class RunState:
         self.changed = threading.Condition()
         self.names: set[str] = set()
         self.calls = 0
+        self.reached_calls: set[tuple[Primitive, str]] = set()
         self.threads = 0
         self.attempts: set[Attempt] = set()
         self.stopped_attempts: set[Attempt] = set()
@@ -341,8 +344,10 @@ class RunState:
         return call if call is not None and call.inner is not None and call.state is self else None
 
     def store_arguments(self, call: DurableCall) -> None:
-        """Add the checksums of a call's arguments to the history."""
+        """Add the checksums of a call's arguments to the history, and whether it is within a step."""
         self.history.arguments.put(call.key, pack_checksums(call.checksums or {}, call.mutated))
+        if call.outer is not None:
+            self.history.nested.put(call.name, b"+")
 
     def check_arguments(self, call: DurableCall, *, is_approval: bool = False) -> None:
         """Report a call that gets the stored outcome of one with other arguments, or an answer to other details."""

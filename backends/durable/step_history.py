@@ -440,10 +440,11 @@ class StepHistory(History):
             reads_small_pages(view.info.version) for view in store_of_jobs().sessions())
         return not self._saw_old_node
 
-    def notify_leader(self, *, returned: bool) -> None:
+    def notify_leader(self, *, returned: bool, at_once: bool = False) -> None:
         """Have the leader check a saga whose run is ending. It is not otherwise notified when a plain job ends."""
-        put = put_saga(self._job_id, SAGA_CHECK_MS, RETURNED) if returned else put_saga(self._job_id, 0, b"")
-        store_of_jobs().apply_changes([Change([put], run=self.run, notify=[] if returned else [TOPIC])])
+        at_once = at_once or not returned
+        put = put_saga(self._job_id, 0 if at_once else SAGA_CHECK_MS, RETURNED if returned else b"")
+        store_of_jobs().apply_changes([Change([put], run=self.run, notify=[TOPIC] if at_once else [])])
 
     def _store_large(self, name: str, new: dict[str, bytes]) -> None:
         """Store a large result separately, and replace it by a reference. A failure does not block other steps."""

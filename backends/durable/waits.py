@@ -103,6 +103,7 @@ class Wait:
         self.begun = Begun(0)
         self.is_new = True
         self.error: Exception | None = None
+        call.state.reached_calls.add((self.primitive, call.name))
 
     def restore(self) -> None:
         """Read what an earlier run decided about it."""

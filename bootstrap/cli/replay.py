@@ -47,17 +47,21 @@ if TYPE_CHECKING:
 @debug_options
 @click.option("--check", is_flag=True, help="Run no step, and report whether the job could go on with this code.")
 @click.option("--all", "every", is_flag=True, help="With --check: all unfinished jobs that meet the conditions below.")
+@click.option("--strict", "is_strict", is_flag=True,
+              help="With --check: also exit with 1 if this code does not reach a name that a job has stored.")
+@click.option("--accept", "accepted", metavar="NAME", multiple=True,
+              help="With --check: a stored name that need not be reached, or a pattern such as 'pay *'. Repeatable.")
 @filter_options
 @setting_options("app")
 @common_options
-def replay(job_id: str | None, *, check: bool, every: bool, debug: bool, trace: bool, as_json: bool,
-           **flags: Any) -> int:
+def replay(job_id: str | None, *, check: bool, every: bool, is_strict: bool, accepted: tuple[str, ...], debug: bool,
+           trace: bool, as_json: bool, **flags: Any) -> int:
     """Run a stored job here, or check new code against all. Writes nothing.
 
     \b
       callboard replay 01893... --app myapp.jobs
       callboard replay 01893... --app myapp.jobs --pdb
-      callboard replay --all --check --app myapp.jobs
+      callboard replay --all --check --strict --app myapp.jobs
 
     The job has its id, arguments, headers and tags, and runs within the app's hooks, without a time limit. In the store
     it stays as it is. Jobs that it pushes and events that it sends are listed, not stored. Steps that an earlier
@@ -66,12 +70,14 @@ def replay(job_id: str | None, *, check: bool, every: bool, debug: bool, trace: 
 
     --check is for before a deploy. It replays each job as far as it has got, and runs no step. The code between steps
     does run, as do the app's hooks. A job without steps is not run: only its name and arguments are checked. It groups
-    the jobs by cause, and exits with 1 if any would fail.
+    the jobs by cause, and exits with 1 if any would fail, hang, or could not be undone.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     conditions = pop_conditions(flags)
     check_selection(conditions, every=every, has_id=job_id is not None)
     if every and not check:
         raise click.UsageError("--all needs --check: without it, a replay runs new steps for real")
+    if (is_strict or accepted) and not check:
+        raise click.UsageError("--strict and --accept go with --check")
     if check and (debug or trace):
         raise click.UsageError("--check opens no debugger: leave out --pdb and --trace")
     config = Config(flags)
@@ -81,7 +87,8 @@ def replay(job_id: str | None, *, check: bool, every: bool, debug: bool, trace: 
     log.setLevel(logging.ERROR)
     if job_id is not None and not check:
         return _replay_one(config, app, job_id, debug=debug, trace=trace, as_json=as_json)
-    return replay_check.check(config, app, conditions if every else {"ids": [job_id]}, as_json=as_json)
+    return replay_check.check(config, app, conditions if every else {"ids": [job_id]}, is_strict=is_strict,
+                              accepted=accepted, as_json=as_json)
 
 
 def _replay_one(config: Config, app: tuple[str, ...], job_id: str, *, debug: bool, trace: bool, as_json: bool) -> int:

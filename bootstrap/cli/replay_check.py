@@ -16,23 +16,28 @@ from callboard.core.monitoring.job_filter import filter_of
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.text.printable import count, first_names, printable
 from callboard.fakes.read_only_store import Left, unwritten
-from callboard.testing.deploy_check import FATAL, DeployCheck, jobs_to_check
+from callboard.testing.deploy_check import DeployCheck, jobs_to_check
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
     from callboard.config.sources import Config
-    from callboard.testing.deploy_check import Cause, CheckReport, Verdict
+    from callboard.core.durable.deploy_findings import Verdict
+    from callboard.testing.deploy_check import Cause, CheckReport
 
 _WORDS: Final[dict[Verdict, str]] = {
-    "fails": "would fail", "unrunnable": "can't run on this code", "unreadable": "can't be read",
-    "warns": "would go on with a warning", "partial": "checked only in part", "running": "running and not replayed"}
+    "fails": "would fail", "hangs": "would hang", "not_undone": "could not be undone",
+    "unrunnable": "can't run on this code", "unreadable": "can't be read", "warns": "would go on with a warning",
+    "unreached": "with stored names that are not reached", "partial": "checked only in part",
+    "running": "running and not replayed"}
 _CAUSES_MAX: Final = 20
 _IDS_MAX: Final = 3
+_NAMES_MAX: Final = 10
 _MESSAGE_MAX: Final = 600
 
 
-def check(config: Config, app: tuple[str, ...], conditions: Mapping[str, Any], *, as_json: bool) -> int:
+def check(config: Config, app: tuple[str, ...], conditions: Mapping[str, Any], *, is_strict: bool,
+          accepted: Sequence[str], as_json: bool) -> int:
     """Check the matching jobs against the app, print the causes, and return the exit code."""
     left = Left(lambda _line: None)
     with put_between(lambda store: unwritten(store, left)):
@@ -43,22 +48,24 @@ def check(config: Config, app: tuple[str, ...], conditions: Mapping[str, Any], *
                 raise UsageError(f"job {job_id} is a workflow, which runs nothing itself: check one of its jobs")
         with redirect_stdout(sys.stderr):
             load(config, app)
-        ids, checker = jobs_to_check(store, wanted), DeployCheck(store, left)
+        ids = jobs_to_check(store, wanted)
+        checker = DeployCheck(store, left, queue=wanted.queue, is_strict=is_strict, accepted=accepted)
         with as_on_a_node(None, trace=False, as_json=True), progress("check", len(ids)) as advance:
             checker.run(ids, advance)
     report = checker.report
     causes = sorted(report.causes.values(), key=lambda one: (list(_WORDS).index(one.finding.verdict), -len(one.ids)))
     if as_json:
-        echo_json({"jobs": report.jobs, "replayed": report.replayed, "failing": report.count(*FATAL),
-                   "causes": [{"name": one.name, **one.finding._asdict(), "ids": one.ids} for one in causes]})
+        echo_json({"jobs": report.jobs, "replayed": report.replayed, "failing": len(report.failing),
+                   "causes": [{"name": one.name, **one.finding._asdict(), "names": list(one.names), "ids": one.ids}
+                              for one in causes]})
     else:
         _echo_report(report, causes)
-    return 1 if report.count(*FATAL) else 0
+    return 1 if report.failing else 0
 
 
 def _echo_report(report: CheckReport, causes: list[Cause]) -> None:
     for cause in causes[:_CAUSES_MAX]:
-        verdict, message, site = cause.finding
+        verdict, message, site, _ = cause.finding
         echo(printable(f"{cause.name}: {count(len(cause.ids), 'job')} {_WORDS[verdict]}"))
         echo(printable(f"  {message[:_MESSAGE_MAX]}" + (f" ({site})" if site else "")))
         echo(printable(f"  {first_names(cause.ids, _IDS_MAX)}"))
@@ -69,3 +76,7 @@ def _echo_report(report: CheckReport, causes: list[Cause]) -> None:
         return
     totals = [f"{jobs:,} {words}" for verdict, words in _WORDS.items() if (jobs := report.count(verdict))]
     echo(f"{count(report.jobs, 'job')}, {report.replayed:,} replayed: {'; '.join(totals) or 'none would fail'}")
+    names = list({repr(name): None for cause in causes if cause.finding.verdict != "hangs" for name in cause.names})
+    if report.is_strict and names:
+        echo(printable(f"not reached: {first_names(names, _NAMES_MAX)}; --strict fails for each stored name that "
+                       "--accept NAME does not allow"))

@@ -89,7 +89,9 @@ def _counted(child: ChildView, row: FlowRow) -> ChildView:
 def _with_job(child: ChildView, job: JobRecord | None) -> ChildView:
     if job is None or job.state is JobState.FORGOTTEN:
         return replace(child, job_id=None)
-    return replace(child, state=job.state.name.lower() if child.state == "waiting" else child.state,
+    # The workflow around a job fails if that job is cancelled.
+    shows_job = child.state == "waiting" or (child.state == "failed" and job.state is JobState.CANCELLED)
+    return replace(child, state=job.state.name.lower() if shows_job else child.state,
                    progress=None if job.progress is None else (job.progress.fraction, job.progress.message))
 
 

@@ -4,18 +4,26 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING, Any, Final, Literal
 
-from callboard.backends.durable.dry_run import DryRun
+from callboard.backends.durable.dry_run import DryRun, events_and_takes
 from callboard.backends.executors.runs.job_runner import Ending, Runs
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.core.body import read_body
+from callboard.core.durable.deploy_findings import FATAL, Finding, Replay, findings_of
+from callboard.core.durable.events import AWAITED_MAX, all_awaited_by, event_id
 from callboard.core.durable.history_format import last_calls
+from callboard.core.durable.sagas import stored_compensations
+from callboard.core.durable.sleepers import is_asleep
+from callboard.core.durable.steps import WaitKind
 from callboard.core.errors import CodecError, InvalidArgument, TimeLimitExceeded
 from callboard.core.execution.outcome import QueueDefaults
 from callboard.core.execution.run_entries import load_history
 from callboard.core.execution.runs import EndKind
+from callboard.core.kv.kinds import EVENT
+from callboard.core.kv.store import entries_by_id
 from callboard.core.lifecycle import HELD, LIVE, Event
 from callboard.core.records import JobState, Step, TakenJob, Token
 from callboard.core.registry import registry
@@ -29,35 +37,31 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from callboard.core.context import JobContext
+    from callboard.core.definitions.definition import JobDefinition
+    from callboard.core.durable.deploy_findings import Verdict
+    from callboard.core.durable.stored_calls import Call
     from callboard.core.monitoring.job_filter import JobFilter
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
     from callboard.fakes.read_only_store import Left
 
-Verdict = Literal["fails", "unrunnable", "unreadable", "warns", "partial", "running"]
-FATAL: Final[tuple[Verdict, ...]] = ("fails", "unrunnable", "unreadable")
 _STATES: Final = (JobState.DELAYED, JobState.WAITING, JobState.READY, JobState.ASSIGNED, JobState.RUNNING)
 """In the order in which a woken job passes them, so that the search does not miss it."""
 _JOBS_AT_ONCE: Final = 50
 _NUMBERS: Final = re.compile(r"[\w-]*\d[\w-]*")
 _FRAME: Final = re.compile(r'File "(.*)", line (\d+)')
-
-
-class Finding(NamedTuple):
-    """One result for a job. `site` is the file and line at which its own code has raised, or empty."""
-
-    verdict: Verdict
-    message: str
-    site: str = ""
+_UNKNOWN: Final = Finding("unrunnable", "this app has no such job: keep its old name and version until these have "
+                                        "ended or, if another app runs them, select with --queue")
 
 
 @dataclass(slots=True)
 class Cause:
-    """The jobs of one name with the same finding. It has the first one's message."""
+    """The jobs of one name with the same finding. It has the first one's message, and the names of all."""
 
     name: str
     finding: Finding
     ids: list[str] = field(default_factory=list[str])
+    names: dict[str, None] = field(default_factory=dict[str, None])
 
 
 @dataclass(slots=True)
@@ -65,21 +69,28 @@ class CheckReport:
     """The findings of a check.
 
     Attributes:
+        is_strict: True if a stored name that is neither reached nor accepted fails the check.
         jobs: The number of jobs that it has seen.
         replayed: The number of those whose code has run. The others have no stored step or wait.
+        failing: The jobs for which the check fails.
     """
 
+    is_strict: bool = False
     jobs: int = 0
     replayed: int = 0
+    failing: set[str] = field(default_factory=set[str])
     causes: dict[tuple[str, ...], Cause] = field(default_factory=dict[tuple[str, ...], Cause])
 
     def add(self, job: JobRecord, finding: Finding) -> None:
         """Count a job under its cause. Messages that differ only in numbers and ids are one cause."""
         text = finding.message.partition(":")[0] if finding.site else finding.message.replace(f"job {job.id}", "")
         key = finding.verdict, job.name, finding.site, _NUMBERS.sub("", text)
-        ids = self.causes.setdefault(key, Cause(job.name, finding)).ids
-        if job.id not in ids[-1:]:
-            ids.append(job.id)
+        cause = self.causes.setdefault(key, Cause(job.name, finding))
+        cause.names |= dict.fromkeys(finding.names)
+        if job.id not in cause.ids[-1:]:
+            cause.ids.append(job.id)
+        if finding.verdict in FATAL or (self.is_strict and finding.names):
+            self.failing.add(job.id)
 
     def count(self, *verdicts: Verdict) -> int:
         """Return the number of jobs with one of these verdicts."""
@@ -111,9 +122,19 @@ def as_taken(job: JobRecord, attempt: int) -> TakenJob:
 class DeployCheck:
     """A check of jobs against the imported app. All stores of this process must be read-only, and share `left`."""
 
-    def __init__(self, store: JobStore, left: Left) -> None:
-        """Start with an empty report."""
-        self.report = CheckReport()
+    def __init__(self, store: JobStore, left: Left, *, queue: str | None = None, is_strict: bool = False,
+                 accepted: Sequence[str] = ()) -> None:
+        """Start with an empty report.
+
+        Args:
+            store: The jobs' store.
+            left: The record of its skipped writes.
+            queue: The only queue that the app is known to serve.
+            is_strict: See `CheckReport`.
+            accepted: The names, or shell patterns of names, that need not be reached.
+        """
+        self.report = CheckReport(is_strict)
+        self._queue, self._accepted = queue, accepted
         self._store, self._left = store, left
         self._runs = Runs(self._on_event, lambda _token, _fields: None)
         self._warnings: list[Finding] = []
@@ -142,58 +163,95 @@ class DeployCheck:
         if event == "job.warning":
             self._warnings.append(Finding("warns", f"{fields['code']}: {fields['message']}"))
 
-    def _check(self, job: JobRecord, *, has_history: bool) -> list[Finding]:
-        taken = as_taken(job, job.attempts + 1 if job.state in LIVE else 1)  # a retry counts from 1 again
+    def _is_accepted(self, name: str) -> bool:
+        return any(name == pattern or fnmatchcase(name, pattern) for pattern in self._accepted)
+
+    def _check_call(self, taken: TakenJob) -> Finding | JobDefinition:
+        """Return the definition that runs a job, or the reason why none can be called with its arguments."""
         run = self._runs.begin(taken, boot_ns(), 0.0)
         if isinstance(run, Ending):
             if run.kind is EndKind.UNKNOWN_JOB or run.error is None:
-                return [Finding("unrunnable", "this app has no such job: keep its old name and version until these "
-                                              "have ended or, if another app runs them, select with --queue")]
-            takes = ", ".join(registry.get(job.name).signature.parameters) or "no arguments"
-            return [Finding("unrunnable", f"{run.error.message}; it now takes {takes}")]
+                return _UNKNOWN
+            takes = ", ".join(registry.get(taken.name).signature.parameters) or "no arguments"
+            return Finding("unrunnable", f"{run.error.message}; it now takes {takes}")
         try:
             if run.body.types and not run.body.inputs:
                 run.definition.typed(run.body)
         except InvalidArgument as error:
-            return [Finding("fails", f"InvalidArgument: {error.message}")]
-        if has_history and job.state in HELD:
-            return [Finding("running", "its history is still being written: check again once it sleeps")]
-        self._left.reset()
-        # The code of any other job is its work, not a replay.
-        if not (has_history and last_calls(load_history(self._store, job.id))):
+            return Finding("fails", f"InvalidArgument: {error.message}")
+        return run.definition
+
+    def _check_compensations(self, job: JobRecord) -> list[Finding]:
+        """Check the jobs that would undo this one. They run as they were stored, whatever the new code registers."""
+        findings: list[Finding] = []
+        for undo in stored_compensations(self._store, job.id):
+            found = self._check_call(as_taken(job._replace(name=undo.name, queue=undo.queue, body=undo.body), 1))
+            if found is _UNKNOWN and self._queue not in (None, undo.queue):
+                findings.append(Finding("warns", f"its compensation {undo.name} is not checked: this app has no such "
+                                                 f"job, so the app of the queue {undo.queue} must keep it"))
+            elif isinstance(found, Finding):
+                findings.append(Finding("not_undone", f"its compensation {undo.name} can't run: {found.message}"))
+        return findings
+
+    def _check(self, job: JobRecord, *, has_history: bool) -> list[Finding]:
+        taken = as_taken(job, job.attempts + 1 if job.state in LIVE else 1)  # a retry counts from 1 again
+        if isinstance(definition := self._check_call(taken), Finding):
+            return [definition]
+        if not has_history:
             return []
-        return self._replay(job, taken, run.definition.options.timeout_s or QueueDefaults().timeout_s)
+        self._left.reset()
+        findings = self._check_compensations(job)
+        if job.state in HELD:
+            return [*findings, Finding("running", "its history is still being written: check again once it sleeps")]
+        # The code of any other job is its work, not a replay.
+        if last_calls(load_history(self._store, job.id)):
+            findings += self._replay(job, taken, definition.options.timeout_s or QueueDefaults().timeout_s)
+        return findings
+
+    def _wake_ups(self, job: JobRecord) -> tuple[list[Call], bool]:
+        """Return the events and takes that a job sleeps in, and whether anything else wakes it."""
+        awaited = all_awaited_by(self._store, [job.id], AWAITED_MAX).get(job.id, []) if is_asleep(job) else []
+        sent = entries_by_id(self._store, EVENT, [event_id(one.mailbox_id, one.name) for one in awaited
+                                                  if one.what is WaitKind.EVENT and one.mailbox_id == job.id])
+        if sent or not awaited:  # the leader has yet to wake it, or it is awake
+            return [], True
+        return events_and_takes(awaited), any(one.until_ms or one.what is WaitKind.JOB for one in awaited)
 
     def _replay(self, job: JobRecord, taken: TakenJob, timeout_s: float) -> list[Finding]:
         last = next((run for run in reversed(job.history) if run.end != Event.RELEASE.value), None)
         if job.state not in LIVE or last is None:
-            until_ms, is_asleep = job.finished_ms or job.pushed_ms, False
+            until_ms, has_slept = job.finished_ms or job.pushed_ms, False
         else:
-            until_ms, is_asleep = last.ended_ms, last.end == Event.SLEEP.value
+            until_ms, has_slept = last.ended_ms, last.end == Event.SLEEP.value
+        asleep_in, has_other_wake_up = self._wake_ups(job)
         self._left.reset(until_ms)
         self._warnings = []
         made: list[DryRun] = []
 
         def begin(context: JobContext) -> None:
-            made.append(DryRun(context, until_ms, is_asleep=is_asleep))
+            made.append(DryRun(context, until_ms, is_asleep=has_slept))
 
         with raising([(timeout_s, TimeLimitExceeded)]):
             ending, _ = execute(self._runs, taken, boot_ns() / NS, timeout_s, before=begin)
         self.report.replayed += 1
-        return [*self._warnings, *_findings_of(ending, made[0])]
+        if (failure := _failure_of(ending, steps := made[0])) is not None:
+            return [*self._warnings, failure]
+        replay = Replay(_outcome_of(ending), steps.unreached(asleep_in), steps.begins, steps.open_waits(),
+                        steps.open_waits(only_endless=True), asleep_in, has_other_wake_up)
+        return [*self._warnings, *findings_of(replay, self._is_accepted)]
 
 
-def _findings_of(ending: Ending, steps: DryRun) -> list[Finding]:
+def _failure_of(ending: Ending, steps: DryRun) -> Finding | None:
     if steps.misuse is not None:
-        return [Finding("fails", str(steps.misuse))]
-    if (error := ending.error) is not None and ending.snooze_s is None:
-        frames = _FRAME.findall(error.traceback)
-        message = f"{error.kind}: {error.message}" if error.message else error.kind
-        return [Finding("fails", message, ":".join(frames[-1]) if frames else "")]
-    if not steps.unreached:
-        return []
+        return Finding("fails", str(steps.misuse))
+    if (error := ending.error) is None or ending.snooze_s is not None:
+        return None
+    frames = _FRAME.findall(error.traceback)
+    message = f"{error.kind}: {error.message}" if error.message else error.kind
+    return Finding("fails", message, ":".join(frames[-1]) if frames else "")
+
+
+def _outcome_of(ending: Ending) -> Literal["waits", "completes", "snoozes"]:
     if ending.kind is EndKind.COMPLETED:
-        return [Finding("warns", f"it completes without {steps.unreached[-1]!r}, which it had reached")]
-    where = f"begin {steps.held_at!r}" if steps.held_at else "snooze"
-    return [Finding("partial", f"it would {where} before it is back at {steps.unreached[-1]!r}, and the check ends "
-                               "there; a step or wait with a new name runs again")]
+        return "completes"
+    return "waits" if ending.kind is EndKind.ASLEEP else "snoozes"

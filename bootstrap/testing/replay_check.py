@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from callboard.backends.durable.run_state import DurableCall
     from callboard.core.context import JobContext
     from callboard.core.durable.job_warnings import WarningCode
+    from callboard.core.durable.steps import Primitive
 
 _DIVERGENCES: Final = frozenset({"arguments_changed", "error_incomplete", "stream_reordered"})
 _ADVICE: Final = "take what may change between runs from a step"
@@ -71,8 +72,8 @@ class CheckedSteps(JobSteps):
         self._forced: Sleeping | None = None
 
     @contextmanager
-    def _calling(self, name: str, threads: int = 0) -> Generator[DurableCall]:
-        with super()._calling(name, threads) as call:
+    def _calling(self, primitive: Primitive, name: str, threads: int = 0) -> Generator[DurableCall]:
+        with super()._calling(primitive, name, threads) as call:
             if call.outer is not None or self.execution.stopped is not None:
                 yield call
                 return

@@ -3,11 +3,13 @@
 | entry | id | position |
 |---|---|---|
 | a dependent | `~` and the workflow | below -1: its number, its role, and whether it is undone |
+| the policy `cancel_always` | `~always` and the workflow | -1 |
 | a mark | `~`, its name, and the job | -1; 0 for a refusal |
 | a bound child, stored by version 1.0 | the job and a digest of the child's name | 0 |
 
 A leader of version 1.0 takes the data of each for the id of a child to cancel. Where it must not, that is no job's id.
 One of version 1.1 takes a refusal for a child that it can't read, and so postpones the job's end.
+One of version 1.2 ignores `cancel_always`, and treats that child like any bound one.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from callboard.core.workflows.plan import At, FlowPlan, Root
 from callboard.core.workflows.progress import plan_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Collection, Iterable, Sequence
 
     from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
@@ -37,12 +39,18 @@ _NO_JOB: Final = encode("~")
 _MARK_POSITION: Final = -1
 _FIRST_POSITION: Final = -2
 _ROLES: Final = 4
+_ALWAYS: Final = "~always "
 
 
 def put_dependent(one: Dependent) -> Put:
     """Return the write that stores a dependent, or changes its role."""
     position = _FIRST_POSITION - ((one.number * _ROLES + one.role) * 2 + one.undoes)
     return Put(UNDO, f"~{one.flow}", encode(one.flow) if one.is_cancelled_by_owner else _NO_JOB, one.owner, position)
+
+
+def put_cancel_always(job_id: str, flow: str) -> Put:
+    """Return the write by which a bound child is also cancelled if its parent completes."""
+    return Put(UNDO, _ALWAYS + flow, _NO_JOB, job_id, _MARK_POSITION)
 
 
 def drop_dependent(one: Dependent) -> Drop:
@@ -58,7 +66,8 @@ def dependents_in(entries: Sequence[KvEntry]) -> list[Dependent]:
             if not isinstance(flow := decode(entry.data), str):
                 raise CodecError(f"a child of job {entry.list_name} can't be read: another program has written it")
             found.setdefault(flow, Dependent(flow, entry.list_name, Role.BOUND))
-    return list(found.values())
+    ids = {entry.id for entry in entries}
+    return [one._replace(is_cancelled_always=_ALWAYS + flow in ids) for flow, one in found.items()]
 
 
 def _dependent_in(entry: KvEntry) -> Dependent:
@@ -122,10 +131,16 @@ def read_states(store: JobStore, dependents: Sequence[Dependent]) -> list[Depend
     ) for one in dependents]
 
 
+def read_children(store: JobStore, job_id: str, flows: Collection[str] | None = None) -> list[DependentState]:
+    """Read the children that a job's end waits for: all, or those among these workflows. Raises CodecError."""
+    dependents = dependents_in(store.read_entries([InList(UNDO, job_id, last=0)]).entries[0])
+    return read_states(store, [one for one in dependents
+                               if one.role is not Role.COMPENSATIONS and (flows is None or one.flow in flows)])
+
+
 def awaited_by_end(store: JobStore, job_id: str) -> str | None:
     """Return a child, or a job of one, that the end of this job waits for. Raises CodecError."""
-    dependents = dependents_in(store.read_entries([InList(UNDO, job_id, last=0)]).entries[0])
-    children = read_states(store, [one for one in dependents if one.role is not Role.COMPENSATIONS])
+    children = read_children(store, job_id)
     return next((child for one in children if one.is_busy for child in (*one.ending, *one.started, *one.live)), None)
 
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 class Role(IntEnum):
     """A workflow's relation to the job whose end waits for it. The numbers are stored, so they never change."""
 
-    BOUND = 0  # a child that ends with the job
+    BOUND = 0  # a child that ends with a job that does not complete
     DISCARDED = 1  # a child that ends now, such as the loser of a race
     FAILED = 2  # any other child, whose failure the job has seen
     COMPENSATIONS = 3  # the job's own
@@ -42,6 +42,7 @@ class Dependent(NamedTuple):
         owner: That job's id.
         number: Its rank among the owner's children, by their start.
         undoes: Its completed jobs are undone, too.
+        is_cancelled_always: It does not outlive an owner that completes either.
     """
 
     flow: str
@@ -49,6 +50,7 @@ class Dependent(NamedTuple):
     role: Role
     number: int = 0
     undoes: bool = False
+    is_cancelled_always: bool = False
 
     @property
     def is_cancelled_by_owner(self) -> bool:
@@ -161,6 +163,9 @@ def decide(saga: SagaFacts) -> Decision:
 
 
 def _decide_without_undo(saga: SagaFacts) -> Decision:
+    left = [job_id for one in saga.dependents if one.dependent.is_cancelled_always for job_id in one.live]
+    if left and not saga.is_live:
+        return Decision(Phase.WAIT, cancel=left)
     decision = wind_down([one for one in saga.dependents if one.dependent.role is Role.DISCARDED])
     if decision.phase is Phase.WAIT:
         return decision

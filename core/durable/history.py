@@ -96,6 +96,7 @@ class History:
     seen_alive = _Field(history_format.LIVE, _PAIR)
     discarded = _Field(history_format.DISCARDED, _TEXT)
     registered = _Field(history_format.REGISTERED, _BYTES)
+    nested = _Field(history_format.NESTED, _BYTES)
     missed = _Field(history_format.MISSED, _BYTES)
     asked = _Field(history_format.ASKED, _BYTES)
     replies = _Field(history_format.REPLY, _BYTES)

@@ -46,6 +46,8 @@ ARGUMENTS: Final = f"{OURS}args "
 """The prefix, before a call's key, of the checksums of its arguments."""
 REGISTERED: Final = f"{OURS}registered "
 """The prefix, before a digest of its job and its name, of a compensation that a step has registered."""
+NESTED: Final = f"{OURS}nested "
+"""The prefix, before a step's name, of the record that it ran within another step."""
 PROMPT: Final = f"{OURS}prompt "
 """The prefix, before the name of an agent's run, of a digest of its prompt."""
 WARNING: Final = f"{OURS}warning "
@@ -167,6 +169,16 @@ def begun_of(data: bytes) -> Begun:
             return Begun(since_ms, until_ms, child)
         case _:
             raise CodecError("what the job has waited for can't be read: another program has written it")
+
+
+def error_in(data: bytes) -> tuple[str, str]:
+    """Return the class name and text of a stored failure, without rebuilding it."""
+    found: Any = decode(data)
+    match found:
+        case [[str(kind), *_], str(text), *_]:
+            return kind.rpartition(":")[2].rpartition(".")[2], text
+        case _:
+            raise CodecError("a failure that the job has caught can't be read: another program has written it")
 
 
 def pack_numbers(first: int, second: int = 0) -> bytes:

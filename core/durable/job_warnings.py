@@ -20,8 +20,9 @@ if TYPE_CHECKING:
 
 WarningCode = Literal[
     "arguments_changed", "chat_turn_dropped", "child_not_resumed", "child_not_retried", "child_not_undone",
-    "child_order_unknown", "compensation_not_copied", "context_not_restored", "error_after_commit", "error_incomplete",
-    "event_reused", "left_running", "messages_reordered", "provider_refused", "push_dropped", "result_lost",
+    "child_order_unknown", "child_outlives_parent", "compensation_not_copied", "context_not_restored",
+    "error_after_commit", "error_incomplete", "event_reused", "kind_changed", "left_running", "messages_reordered",
+    "provider_refused", "push_dropped", "result_lost",
     "state_changed_in_step", "step_abandoned", "step_not_retried", "step_options_ignored", "step_overran",
     "step_skipped", "step_still_running", "step_timeout_too_long", "stream_not_replayed", "stream_reordered",
     "timeout_ignored", "too_many_warnings", "turn_not_kept", "unreadable", "usage_refused", "write_outside_transaction",
@@ -76,6 +77,11 @@ WARNINGS: Final[dict[WarningCode, Rule]] = {
     "left_running": Rule(warns="a stop [leaves a task or program running](retries.md#programs-after-a-timeout)"),
     "step_overran": Rule(warns="the event loop was blocked beyond a step's timeout; the result counts"),
     "child_not_resumed": Rule(warns="a retry needs a cancelled job of a child workflow, which is gone"),
+    "child_outlives_parent": Rule(
+        warns="the job completed before a [bound child](sagas.md#child-jobs), which goes on"),
+    "kind_changed": Rule(
+        warns="new code uses a stored name for [another kind of call](durable-reference.md#changed-kinds-of-call), "
+              "which begins as a new one"),
     "stream_not_replayed": Rule(
         warns="a replay has not repeated pieces that were [emitted](streams.md) outside a step while it ran, so "
               "readers have lost them"),

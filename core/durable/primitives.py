@@ -53,6 +53,7 @@ class PrimitiveSpec(NamedTuple):
     """One kind of durable call. Its four functions handle what it stores outside the job's history."""
 
     name: Primitive
+    noun: str
     keys: tuple[str, ...]
     view_kind: str
     open_state: str
@@ -116,27 +117,29 @@ def drop_sagas(store: JobStore, job_ids: Sequence[str]) -> None:
 _WAITED: Final = "has waited for {noun} for {since}"
 _SLEPT: Final = "has slept for {since} ({name!r})"
 PRIMITIVES: Final[dict[str, PrimitiveSpec]] = {one.name: one for one in (
-    PrimitiveSpec("step", (keys.DONE_AT, keys.ATTEMPT, keys.TRIES), "step", "retrying", has_result=True, outcome="cut",
-                  fork=_nothing, rerun=_nothing, purge=_nothing, erase=_nothing, wording="as a sleep"),
-    PrimitiveSpec("undo", (keys.UNDO, keys.REGISTERED), "compensation", "registered", has_result=False,
+    PrimitiveSpec("step", "step", (keys.DONE_AT, keys.ATTEMPT, keys.TRIES), "step", "retrying", has_result=True,
+                  outcome="cut", fork=_nothing, rerun=_nothing, purge=_nothing, erase=_nothing, wording="as a sleep"),
+    PrimitiveSpec("undo", "compensation", (keys.UNDO, keys.REGISTERED), "compensation", "registered", has_result=False,
                   outcome="replayed", fork=_nothing, rerun=_nothing, purge=_nothing,  # a purged job is still undone
                   erase=drop_sagas, wording="never sleeps"),
-    PrimitiveSpec("sleep", (keys.SLEEP,), "sleep", "begun", has_result=False, outcome="cut",
+    PrimitiveSpec("sleep", "sleep", (keys.SLEEP,), "sleep", "begun", has_result=False, outcome="cut",
                   fork=_nothing, rerun=_nothing, purge=_nothing, erase=_nothing,
                   wording=Wording(WaitKind.TIME, "asleep", "time", "sleeps", "it sleeps",
                                   "the end of its sleep {name!r}", _SLEPT + ", and wakes up in {left}", _SLEPT, None)),
-    PrimitiveSpec("event", (keys.EVENT, keys.ASKED, keys.ASKING), "event", "awaited", has_result=False, outcome="cut",
-                  fork=_copy_events, rerun=_drop_events, purge=_nothing, erase=_drop_approvals,
+    PrimitiveSpec("event", "event", (keys.EVENT, keys.ASKED, keys.ASKING), "event", "awaited", has_result=False,
+                  outcome="cut", fork=_copy_events, rerun=_drop_events, purge=_nothing, erase=_drop_approvals,
                   wording=Wording(WaitKind.EVENT, "event", "event", "awaits", "it waits for the event",
                                   "the event {name}", _WAITED + "; if none comes within {left}, it goes on without",
                                   _WAITED + ", without a deadline", "`{send}` sends it")),
-    PrimitiveSpec("run", (keys.CHILD, keys.PUSHED, keys.LIVE, keys.DISCARDED), "child", "begun", has_result=True,
-                  outcome="cut", fork=_nothing, rerun=_nothing, purge=_nothing, erase=_nothing,  # children are jobs
+    PrimitiveSpec("run", "child", (keys.CHILD, keys.PUSHED, keys.LIVE, keys.DISCARDED), "child", "begun",
+                  has_result=True, outcome="cut",
+                  fork=_nothing, rerun=_nothing, purge=_nothing, erase=_nothing,  # children are jobs
                   wording=Wording(WaitKind.JOB, "run", "job", "runs", "it waits for its run", "its run {name!r}",
                                   _WAITED, _WAITED, "`callboard why {id}` says what that waits for")),
-    PrimitiveSpec("first", (keys.FIRST, keys.REPLY), "first", "awaited", has_result=True, outcome="cut",
+    PrimitiveSpec("first", "wait_first", (keys.FIRST, keys.REPLY), "first", "awaited", has_result=True, outcome="cut",
                   fork=_nothing, rerun=_nothing, purge=_nothing, erase=_nothing, wording="as its parts"),
-    PrimitiveSpec("take", (keys.TAKE, keys.MISSED, keys.CARRIED), "take", "awaited", has_result=True, outcome="carried",
+    PrimitiveSpec("take", "take", (keys.TAKE, keys.MISSED, keys.CARRIED), "take", "awaited", has_result=True,
+                  outcome="carried",
                   fork=_nothing, rerun=_nothing, purge=_purge_messages, erase=_nothing,  # a key's inbox goes with it
                   wording=Wording(WaitKind.MESSAGE, "message", "message", "awaits", "it waits for a message in",
                                   "messages ({name!r})", _WAITED + ", and goes on in {left} at the latest",

@@ -16,7 +16,14 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.durable.children import DEPTH_MAX, children_of
-from callboard.core.durable.dependents import dependents_among, dependents_in, mark_id, marks_in, read_states
+from callboard.core.durable.dependents import (
+    dependents_among,
+    dependents_in,
+    mark_id,
+    marks_in,
+    read_children,
+    read_states,
+)
 from callboard.core.durable.ending import DependentState, Mark, Role, SagaFacts
 from callboard.core.durable.events import AWAITED_MAX, Awaited, event_id, put_awaits
 from callboard.core.durable.sleepers import is_asleep
@@ -70,6 +77,20 @@ def undo_in(entry: KvEntry) -> NewJob:
     except (TypeError, LookupError, ValueError) as error:
         raise CodecError(f"a compensation of job {entry.list_name} can't be read: "
                          "another program has written it") from error
+
+
+def stored_compensations(store: JobStore, job_id: str) -> list[NewJob]:
+    """Return the jobs that a job's end would push, also for the children that it undoes. Raises CodecError."""
+    found, owners = list[NewJob](), [job_id]
+    while owners:
+        entries = store.read_entries([InList(UNDO, owner := owners.pop())]).entries[0]
+        found += [undo_in(entry) for entry in entries if entry.position > 0]
+        if any(one.undoes for one in dependents_in(entries)):
+            sagas = [job for one in read_children(store, owner) if one.dependent.undoes
+                     for step in (*one.kept, one.ending) for job in step]
+            states = states_of(store, sagas)
+            owners += [job for job in sagas if states.get(job) not in LIVE]
+    return found
 
 
 def record_returns(store: KvStore, jobs: Iterable[TakenJob]) -> None:

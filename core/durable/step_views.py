@@ -8,11 +8,10 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.codec import decode
 from callboard.core.durable import history_format as keys
 from callboard.core.durable.agent_steps import readable_result
 from callboard.core.durable.attempt_records import attempt_in
-from callboard.core.durable.history_format import Begun, StepRecord, begun_of, numbers_of, tries_of
+from callboard.core.durable.history_format import Begun, StepRecord, begun_of, error_in, numbers_of, tries_of
 from callboard.core.durable.primitives import PRIMITIVES, WAITS
 from callboard.core.durable.steps import OURS
 from callboard.core.errors import CodecError, ResultLost
@@ -260,7 +259,7 @@ def _own_entry(history: Mapping[str, bytes], entry: str, data: bytes) -> list[St
                            winner=_winner_in(history[name]) if done and wait.name == "first" else winner)]
     if entry.startswith(keys.FAILED):
         name = _name_in(entry, keys.FAILED)
-        return [StepRecord(_kind_of(history, name), name, Begun(0), done=False, error=_error_in(data))]
+        return [StepRecord(_kind_of(history, name), name, Begun(0), done=False, error=error_in(data))]
     if entry.startswith(keys.TRIES):
         name, (attempts, due_ms, error, _) = _name_in(entry, keys.TRIES), tries_of(data)
         if name not in history and not history.get(keys.FAILED + entry.removeprefix(keys.TRIES)):
@@ -285,13 +284,3 @@ def _winner_in(data: bytes) -> str | None:
             case _:
                 pass
     return ""
-
-
-def _error_in(data: bytes) -> tuple[str, str]:
-    """Return the class name and text of a stored failure, without rebuilding it."""
-    found: Any = decode(data)
-    match found:
-        case [[str(kind), *_], str(text), *_]:
-            return kind.rpartition(":")[2].rpartition(".")[2], text
-        case _:
-            raise CodecError("a failure that the job has caught can't be read: another program has written it")

@@ -31,6 +31,9 @@ _NAMES_SHOWN: Final = 5
 
 Verb = Literal["sleep", "receive", "run", "wait_first", "compensate", "take", "take_many"]
 Primitive = Literal["step", "sleep", "event", "run", "first", "undo", "take"]
+PRIMITIVE_OF: Final[dict[Verb, Primitive]] = {
+    "sleep": "sleep", "receive": "event", "run": "run", "wait_first": "first", "compensate": "undo", "take": "take",
+    "take_many": "take"}
 
 
 class WaitKind(IntEnum):

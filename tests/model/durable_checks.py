@@ -24,7 +24,8 @@ def disturbed_variants(model):
 def model_of(seed, *, transactions=True, disturbances=(0, 1, 1, 2, 2, 3, 4)):
     rng = random.Random(seed)
     program = Generator(rng, transactions=transactions).program()
-    model = Model(replace(program, publishes=seed % 3 == 1, replaces=seed % 4 == 1))
+    leaves = {0: "cancel", 1: "cancel_always"}.get(seed % 5, "") * program.main.is_async
+    model = Model(replace(program, publishes=seed % 3 == 1, replaces=seed % 4 == 1, leaves=leaves))
     for _ in range(rng.choice(disturbances)):
         if choices := disturbed_variants(model):
             action = rng.choice(sorted({action for action, _ in choices}))  # also those that few points allow

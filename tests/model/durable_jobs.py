@@ -9,11 +9,11 @@ import asyncio
 import itertools
 import threading
 import time
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from functools import lru_cache
 
-from durable_programs import JOB_ATTEMPTS, Step
+from durable_programs import JOB_ATTEMPTS, LEFT, SPARED, Step
 
 import callboard
 from callboard import PermanentError, Snooze, TimeLimitExceeded
@@ -40,6 +40,11 @@ class DeclinedError(Exception):
 @callboard.step(max_attempts=1)
 def charge():
     """A step whose options get lost if the call is miswritten."""
+
+
+@callboard.job(name="model.never_due")
+def never_due():
+    """A child that is still waiting when its parent ends."""
 
 
 @lru_cache(maxsize=64)
@@ -99,6 +104,14 @@ class Run:
     def gate(self, name):
         self.call("ask", "gate", name, event := f"{name} {self.label}")
         return event
+
+    def has_passed(self, gate):
+        return self.call("has_passed", gate)
+
+    async def leave_child(self, policy):
+        with suppress(TimeoutError):
+            child = self.job.arun(LEFT, never_due.bind(), delay=86_400 * 30, parent_close_policy=policy, queue=SPARED)
+            await asyncio.wait_for(self.in_task(child), self.brief_s)
 
     def sleeps_before(self, name):
         return self.call("is_disturbed", "asleep before", name)

@@ -13,7 +13,8 @@ from types import SimpleNamespace
 
 import pytest
 from durable_jobs import Run, hook
-from durable_world import ENDED, SPARED, World
+from durable_programs import SPARED
+from durable_world import ENDED, World
 
 import callboard
 from callboard import testing

@@ -13,7 +13,7 @@ from itertools import product
 from typing import NamedTuple
 
 import durable_programs as programs
-from durable_programs import FOLLOWER, JOB_ATTEMPTS, OPERATOR, ROUNDS, STOPPED, Point, Step
+from durable_programs import FOLLOWER, JOB_ATTEMPTS, LEFT, OPERATOR, ROUNDS, STOPPED, Point, Step
 
 OPERATIONS = ("cancel", "cancel main", "purge", "prune", "retry", "reuse id")
 RUNNING = ("crash", "timeout", *OPERATIONS)
@@ -87,7 +87,7 @@ class Record:
         self.before, self.earlier_compensations = {}, set()  # `before`: the names stored before each step
         self.inbox, self.takes = [], []
         self.has_saved = self.undone = self.retried = self.is_first = False
-        self.published, self.is_replaced = None, False
+        self.published, self.is_replaced, self.left_child = None, False, ""
         self.attempt = 1
         self.ending = [label, label + STOPPED]  # the jobs that its ending has waited for or run
 
@@ -200,6 +200,7 @@ class Model:
             "retry": main.state == "failed" and not self.races_on_retry and (
                 phase == "settled" or (is_undo and main.undone)),
             "reuse id": main.state != "live",
+            "purge": LEFT not in main.waits,
         }
         return [action for action in actions if possible.get(action, True)]
 
@@ -308,6 +309,14 @@ class Model:
             elif outcome == "returned":  # E1
                 job.has_saved = run.state != self.state
                 job.state, job.result, self.state = "completed", run.seen, run.state
+                self.leave_child(job)
+
+    def leave_child(self, job):  # E9
+        if LEFT in job.waits and self.program.leaves == "cancel_always":
+            job.left_child = "cancelled"
+        elif LEFT in job.waits:
+            job.left_child = "live"
+            job.warnings.add("child_outlives_parent")
 
     def await_operator(self, job):  # E8: the operator retries the job, or else cancels it
         if not (job.parent or job.compensations):
@@ -374,6 +383,8 @@ class Model:
         if job.role == "fast":
             self.begin_wait(job, "start")
         self.block(job, job.code.body, "")
+        if self.program.leaves and job.code is self.program.main and job.code.is_async:
+            self.begin_wait(job, LEFT)
         if job.role in ("slow", "released"):
             self.begin_wait(job, "finish")
             if job.role == "slow":
@@ -580,6 +591,9 @@ class Model:
 
     def drift(self, job, statement, name):  # W3
         name += " 7" * statement.numbered
+        if statement.becomes_take and f"replay {name}" in job.waits:  # R6
+            self.begin_call(job, name)
+            self.refuse(job)
         argument, is_stored = self.effects[job.label].count(name), name in job.results
         value = self.step(job, Step(name), name)
         if is_stored and value != f"{name}#{argument + 1}":

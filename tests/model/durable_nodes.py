@@ -13,8 +13,8 @@ from queue import SimpleQueue
 import psycopg
 from clikit import NodeProcess, Place
 from durable_jobs import NODE_TIMER_S, TIMEOUTS_S
-from durable_programs import STOPPED
-from durable_world import ASLEEP, ENDED, SPARED, World
+from durable_programs import SPARED, STOPPED
+from durable_world import ASLEEP, ENDED, World
 from kit import eventually
 
 import callboard

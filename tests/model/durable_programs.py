@@ -12,6 +12,9 @@ STOPPED = " (stopped work)"
 """Added to a job's label for the last effects of its interrupted steps, which may come from a thread."""
 OPERATOR = " (operator)"
 """Added to a job's label for the cancel by which the operator ends its refusal."""
+LEFT = "left child"
+SPARED = "spared"
+"""The queue of that child, the follower and the reuser, which is never purged."""
 ROUNDS = (".0", ".1")
 """The suffixes of the names within a loop."""
 
@@ -60,6 +63,7 @@ class Drift(Statement):
 
     numbered: bool = False  # its name has a number as a word, as all names in a loop have
     explicit: bool = True  # else it is a lambda's default
+    becomes_take: bool = False  # in the replay, new code calls `take` under its name
 
 
 @dataclass(frozen=True)
@@ -178,6 +182,7 @@ class Program:
     disturbances: tuple = ()
     publishes: bool = False  # before each statement, a job publishes that statement's name and what it has seen
     replaces: bool = False  # main has a replacing key. The operator cancels it by a push, and pushes before a retry
+    leaves: str = ""  # an async main returns just after it has started a child with this close policy, which is not due
 
     @property
     def reuser(self):
@@ -245,7 +250,7 @@ class Generator:
             Receive: lambda: Receive(name, self.pick("early", "late", "late", "never"), self.chance(0.6),
                                      self.pick("receive", "wait_first", *["wait_for"] * job.is_async),
                                      self.pick("", "approved", "approved")),
-            Drift: lambda: Drift(name, numbered=number % 3 > 0, explicit=number % 4 > 0),
+            Drift: lambda: Drift(name, numbered=number % 3 > 0, explicit=number % 4 > 0, becomes_take=number % 5 == 0),
             Take: lambda: Take(name, self.pick(1, 1, 2), self.pick(0, 1, 3), self.chance(0.5)),
             Compensate: lambda: Compensate(name, self.pick(0, 0, 0, 1, ALWAYS)),
             Raise: lambda: Raise(name, self.chance(0.3), self.pick(1, 2, ALWAYS)),

@@ -26,6 +26,8 @@ def function_of(program, job):
         lines.insert(0, writer.call("receive", "run.gate('start')"))
     if job.name.endswith("_slow"):
         lines.insert(-1, writer.call("receive", "run.gate('finish')"))
+    if program.leaves and job is program.main and job.is_async:
+        lines.insert(-1, f"await run.leave_child({program.leaves!r})")
     options = ["strict"] * job.strict + [f"its hook {job.hook}"] * (job.hook != "commits")
     options += ["serial"] * (program.serial and job is program.main)
     head = f"{'async ' * job.is_async}def {job.name}(job, run):{'  # ' * bool(options)}{', '.join(options)}"
@@ -80,8 +82,11 @@ class Writer:
         name += " + ' 7'" * statement.numbered
         function, argument = f"run.step({name})", f"run.count({name})"
         call = f"{function}, {argument}" if statement.explicit else f"lambda n={argument}, f={function}: f(n)"
-        return [self.call("step", name, call),
-                self.call("receive", f"run.gate('replay ' + {name})")]
+        lines = [self.call("step", name, call)]
+        if statement.becomes_take:
+            lines = [f"if run.has_passed('replay ' + {name}):", *indented([self.call("take", name, "0")]),
+                     "else:", *indented(lines)]
+        return [*lines, self.call("receive", f"run.gate('replay ' + {name})")]
 
     def sleep(self, _, name):
         return [self.call("sleep", name, f"run.sleep_s({name})")]

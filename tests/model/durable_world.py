@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from durable_jobs import DEFINITIONS, TIMEOUTS_S, definition_name
 from durable_model import OPERATIONS, RESTARTS
-from durable_programs import FOLLOWER, OPERATOR, STOPPED, Job, Point, Race, parts_of
+from durable_programs import FOLLOWER, LEFT, OPERATOR, SPARED, STOPPED, Job, Point, Race, parts_of
 from durable_source import function_of
 
 import callboard
@@ -19,8 +19,6 @@ from callboard.core.kv.values import ByIds
 ASLEEP = ("delayed", "waiting")
 ENDED = ("completed", "failed", "cancelled", "gone")
 UNMODELLED_WARNINGS = {"step_skipped", "child_not_retried"}
-SPARED = "spared"
-"""The queue of the follower and the reuser, which is never purged."""
 
 
 class Question(NamedTuple):
@@ -99,6 +97,9 @@ class World:
             self.questions[label] = question
         if is_early and is_new:
             self.send(question)
+
+    def has_passed(self, label, gate):
+        return (self.ids[label], Point(label, "gate", gate)) in self.sent
 
     def is_disturbed(self, label, phase, name):
         return bool(self.program.actions_at(Point(label, phase, name)))
@@ -290,6 +291,10 @@ class World:
             pairs.append((f"value of {job.label}", *map(with_stops_alike, (job.published, self.value(view.id)))))
         if status == "cancelled":
             pairs.append((f"{job.label} was replaced", job.is_replaced, view.error_kind == "Replaced"))
+        if status == "completed" and job.left_child:
+            children = [one.state for one in self.queue.children(view.id) if one.name == LEFT]
+            pairs.append(("the left child goes on", [job.left_child == "live"],
+                          [state not in ENDED for state in children[-1:]]))
         if status == "completed":
             pairs += [(f"result of {job.label}", job.result, view.result),
                       (f"messages left for {job.label}", job.inbox, self.queue.inbox(view.id).messages),

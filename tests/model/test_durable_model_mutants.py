@@ -6,8 +6,9 @@ import pytest
 from durable_checks import differences_in_memory, model_of, restarted_models
 
 from callboard.actors.leader import workflows
-from callboard.backends.durable import inbox_waits, run_state, stops
+from callboard.backends.durable import child_waits, inbox_waits, run_state, stops
 from callboard.backends.durable.job_steps import JobSteps
+from callboard.backends.durable.job_waits import JobWaits
 from callboard.backends.durable.run_state import DurableCall, RunState
 from callboard.backends.durable.step_calls import StepCall
 from callboard.backends.durable.value_buffer import ValueBuffer
@@ -51,6 +52,9 @@ MUTANTS = {
     "end: completed children stay": (ending.Dependent, "undoes", False),
     "replay: arguments are not compared": (RunState, "check_arguments", skip),
     "replay: caught errors are not stored": (RunState, "store_failure", skip),
+    "replay: another kind of call gets the outcome": (JobWaits, "check_kind", skip),
+    "end: no warning of a child that goes on": (child_waits, "leave_children", skip),
+    "end: cancel_always is not obeyed": (ending.Dependent, "is_cancelled_always", False),
     "call: a lambda hides the options": (JobSteps, "check_policy", skip),
     "call: a missing await goes unnoticed": (JobSteps, "_check_awaited", skip),
     "event: it counts for every job": (Receiver, "other_owner", lambda *_: ""),

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import uuid
+from contextlib import suppress
 
 import pytest
 from durable_rig import DAY_S, Days
@@ -127,6 +129,53 @@ def test_descendants_are_undone_before_their_parents(engine, end):
     if end == "prune":
         engine.rig.store.prune_finished()
     assert finish(engine) == "a b c -c -b -a"
+
+
+@callboard.job(name="ending.impatient", strict=True)
+async def impatient(policy, program):
+    if "returns at once" not in BROKEN:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(current_job().arun("slow", strict.bind(program), parent_close_policy=policy), 60)
+
+
+@pytest.mark.parametrize(("policy", "state", "log", "warnings"), [
+    ("abandon", "delayed", "b", []), ("cancel", "delayed", "b", ["child_outlives_parent"]),
+    ("cancel_always", "cancelled", "b -b", [])])
+def test_only_cancel_always_stops_the_child_of_a_job_that_completes(engine, policy, state, log, warnings):
+    job_id = engine.queue.push(impatient.bind(policy, [make("b"), WAIT]))
+    assert (finish(engine), engine.result(job_id), warnings_of(engine, job_id)) == (log, None, warnings)
+    (found,) = engine.queue.children(job_id)
+    assert found.state == state
+    engine.queue.cancel(found.id)
+    finish(engine)
+
+
+@pytest.mark.parametrize("end", ["returns at once", "pruned", "cancelled"])
+def test_cancel_always_holds_however_the_parent_ends(engine, end):
+    job_id = engine.queue.push(impatient.bind("cancel_always", [make("b"), WAIT]))
+    engine.work()
+    BROKEN.add(end)
+    if end == "cancelled":
+        engine.queue.cancel(job_id)
+    elif end == "pruned":  # before the leader has seen its end
+        engine.rig.clock.advance(61)
+        engine.lead()
+        engine.finish(engine.execute(engine.take()))
+        assert engine.rig.store.prune_finished() == 1
+    assert finish(engine) == "b -b"
+
+
+@pytest.mark.parametrize("policy", ["cancel", "cancel_always"])
+def test_a_child_that_has_ended_before_its_parent_stays_without_a_warning(engine, policy):
+    done, failed = (engine.queue.push(impatient.bind(policy, program)) for program in ([make("b")], [FAIL]))
+    assert (finish(engine), warnings_of(engine, done), warnings_of(engine, failed)) == ("b", [], [])
+
+
+def test_a_child_whose_job_is_cancelled_shows_as_cancelled(engine):
+    job_id = start(engine, child(WAIT, parent_close_policy="abandon"))
+    engine.queue.cancel(engine.queue.children(job_id)[0].job_id)
+    engine.work()
+    assert [one.state for one in engine.queue.children(job_id)] == ["cancelled"]
 
 
 def test_end_names_the_child_that_it_waits_for(engine):

@@ -11,6 +11,7 @@ from durable_rig import DAY_S, Days
 import callboard
 from callboard.backends.durable import child_batches, run_state
 from callboard.core.definitions.hooks import hooks
+from callboard.core.durable import events
 from callboard.core.durable.dependents import dependents_among
 from callboard.core.durable.events import all_awaited_by
 from callboard.core.durable.gathers import SLEEP_MAX_S
@@ -96,6 +97,18 @@ def test_gathered_children_take_one_push_and_one_replay(days, writes, how):
     assert (replays_after(days, outcomes), days.result(job_id)) == (1, values)
     assert writes == [16, 0, 0, 0]
     assert [days.queue.result(job_id, step=f"child {n}", timeout=0) for n in values] == values
+
+
+@pytest.mark.parametrize("how", ["gather", "followed", "race"])
+def test_children_beyond_the_limit_of_wake_ups_are_polled(days, monkeypatch, how):
+    monkeypatch.setattr(events, "AWAITED_MAX", 3)
+    job_id, outcomes = start(days, list(range(8)), how)
+    assert len(all_awaited_by(days.rig.store, [job_id], 100)[job_id]) == 3
+    days.finish(outcomes.pop(6))
+    assert (days.work(0.01), days.work(SLEEP_MAX_S + 1)) == (0, 1)
+    replays_after(days, outcomes)
+    days.work(SLEEP_MAX_S + 1)
+    assert days.result(job_id) == {"gather": list(range(8)), "followed": [None] * 8, "race": 6}[how]
 
 
 @pytest.mark.slow

@@ -33,10 +33,39 @@ def charge(number) -> Receipt:
 def plain(text: str):
     did("plain")
 
+@callboard.job
+def refund(number: int):
+    did("refund")
+
+def wrap():
+    current_job().compensate("unwrap", plain.bind("unwrap"))
+    current_job().step("paper", did, "paper")
+
+@callboard.job
+def release():
+    did("release")
+
+@callboard.job(queue="trips")
+def book():
+    current_job().compensate("release", release.bind())
+
+@callboard.job(strict=True, queue="trips")
+def trip():
+    job = current_job()
+    job.step("wrap", wrap)
+    job.run("book", book.bind(), parent_close_policy="cancel")
+    job.receive("confirmed")
+    job.wait_first("decision", {"yes": callboard.event("yes"), "no": callboard.event("no")})
+
+@callboard.job(queue="trips")
+def review():
+    current_job().receive("delivered")
+    current_job().sleep("a month", 30 * 86_400)
+
 @callboard.job(strict=True, serial="order:{number}")
 def order(number: int):
     job = current_job()
-    job.compensate("refund", plain.bind("refund"))
+    job.compensate("refund", refund.bind(number))
     job.state["cents"] = job.step("charge", charge, number).cents
     job.emit("charged")
     job.publish("status", "charged")
@@ -65,14 +94,17 @@ async def timer():
 @callboard.job(max_attempts=2, retry_after=3600)
 def retrying():
     current_job().step("fetch", did, "fetch")
+    current_job().compensate("unfetch", plain.bind("unfetch"))
     raise ConnectionError(did("outside steps"))
 
 def push_all():
     queue = callboard.connect()
     for number in range(4):
         queue.push(order.bind(number), id=f"order-{number}")
-    for function in (fan, retrying, timer):
+    for function in (fan, retrying, timer, trip, review):
         queue.push(function.bind(), id=function.__name__)
+    queue.send("trip", "confirmed")
+    queue.send("review", "delivered")
     queue.push(plain.bind("later"), id="later", delay=3600)
     queue.push(callboard.chain(callboard.event("go"), plain.bind("last")), id="flow")
 
@@ -103,7 +135,8 @@ def place(request, tmp_path):
         made.env["CALLBOARD_STORE"] = url
         queue = stack.enter_context(callboard.connect(url))
         waits = dict.fromkeys(ORDERS, "go") | {"fan": "message", "retrying": "fetch"}
-        with made.node("--queue", "default=1,timers=1:2", app="shop"):
+        waits |= {"trip": "decision", "review": "a month"}
+        with made.node("--queue", "default=1,timers=1,trips=1:2", app="shop"):
             queue.result(made.ok("push", "start", "--app", "shop").strip(), 60)
             eventually(lambda: all(name in queue.steps(job_id) and queue.job(job_id).state in ("delayed", "waiting")
                                    for job_id, name in waits.items()), 60, "they sleep")
@@ -126,7 +159,7 @@ def check(place, *flags, old="", new=""):
 
 @pytest.mark.slow("postgresql", "mariadb", "redis")
 def test_check_passes_the_same_code_and_groups_what_new_code_breaks(place):
-    same = check(place, "--all", "--queue", "default")
+    same = check(place, "--all", "--strict", "--queue", "default")
     assert (same.code, same.out) == (0, "8 jobs, 6 replayed: none would fail\n"), same
     broken = check(place, "--all", old="    cents: int", new="    cents: int\n    currency: str")
     title, cause, ids, total = broken.out.splitlines()
@@ -143,7 +176,16 @@ def test_each_kind_of_change_has_its_verdict(place):
         ("def fan()", "def spread()", 1, "unrunnable", "no such job", ["fan"]),
         ("def retrying()", "def retrying(url)", 1, "unrunnable", "url", ["retrying"]),
         ('"subject"', '"mended subject"', 0, "warns", "arguments_changed", ["fan"]),
-        ('job.receive("go")', "return", 0, "warns", "completes without 'go'", ORDERS),
+        ('job.sleep("moment", 0)', "pass", 0, "unreached", "the sleep 'moment'", ORDERS),
+        ('"refund", ', '"undo", ', 0, "unreached", "stays registered", ORDERS),
+        ('event("no")', 'event("never")', 1, "hangs", "'never', which does not wake it", ["trip"]),
+        ('receive("delivered")', 'receive("arrived")', 1, "hangs", "has passed the event 'delivered'", ["review"]),
+        ('job.wait_first("decision", ', "(", 1, "hangs", "no longer waits for", ["trip"]),
+        ('event("no")', 'event("no"), "new": callboard.event("new")', 0, "warns", "does not wake it", ["trip"]),
+        ('atake("message")', 'atake("mail 2")', 0, "partial", "the take 'message'", ["fan"]),
+        ("def release()", "def release(why)", 1, "not_undone", "it now takes why", ["trip"]),
+        ("\ndef refund(", "(name='repay')\ndef refund(", 1, "not_undone", "refund can't run: this app has no", ORDERS),
+        ('step("wrap", wrap)', 'run("wrap", book.bind())', 1, "fails", "the step 'wrap'", ["trip"]),
         ('step("charge"', 'step("debit"', 0, "partial", "begin 'debit'", ORDERS),
         ('"mail"', '"letter"', 0, "partial", "begin 'letter'", ["fan"]),
         ('"first"', '"second"', 0, "partial", "begin 'second'", ["fan"]),
@@ -162,7 +204,26 @@ def test_each_kind_of_change_has_its_verdict(place):
     assert check(place, "fan", "--json").json["causes"][0]["verdict"] == "unreadable"
 
 
+@pytest.mark.parametrize("place", ["sqlite"], indirect=True)
+def test_strict_check_fails_for_each_stored_name_that_is_neither_reached_nor_accepted(place):
+    def outcome(*flags, job_id="order-0", **change):
+        done = check(place, job_id, "--json", *flags, **change)
+        return done.code, [(one["verdict"], one["names"]) for one in done.json["causes"]]
+
+    assert outcome("--strict", job_id="trip") == (0, [])
+    removed = {"old": 'job.sleep("moment", 0)', "new": "pass"}
+    assert outcome("--strict", **removed) == (1, [("unreached", ["moment"])])
+    assert outcome("--strict", "--accept", "mom*", **removed) == (0, [])
+    renamed = {"old": 'step("charge"', "new": 'step("debit"'}
+    assert outcome("--strict", "--accept", "go", **renamed) == (1, [("partial", ["charge", "moment"])])
+    assert "not reached: 'charge', 'moment', 'go'; " in check(place, "order-0", "--strict", **renamed).out
+    assert outcome("--accept", "go", old='job.receive("go")', new='job.receive("on")') == (1, [("hangs", [])])
+    assert outcome("--strict", "--accept", "go", old='job.receive("go")', new="return") == (0, [])
+    assert outcome(job_id="order-1", old='job.receive("go")', new="return") == (0, [("warns", ["go"])])
+
+
 @pytest.mark.parametrize(("flags", "message"), [
+    ("x --strict", "go with --check"), ("x --accept y", "go with --check"),
     ("--all", "--all needs --check"), ("--check", "or --all"), ("x --check --pdb", "--check"),
     ("x --name y", "goes with --all")])
 def test_unclear_commands_are_refused(tmp_path, flags, message):
