@@ -48,7 +48,10 @@ def play_day(options, name):
     folder = Path(tempfile.mkdtemp(prefix=f"callboard-day-{name}-"))
     try:
         notes, end_s = play(plan, options.store, options.executor, folder, deadline_s)
-    except (Exception, pytest.skip.Exception, pytest.fail.Exception):  # noqa: BLE001 - it fails the run at the end
+    except (pytest.skip.Exception, pytest.fail.Exception) as error:  # that is how `servers` reports a missing one
+        shutil.rmtree(folder)
+        return Outcome(name, "error", [f"  {error}"])
+    except Exception:  # noqa: BLE001 - it fails the run at the end
         return Outcome(name, "error", [traceback.format_exc(), f"  the nodes' logs are in {folder}"])
     except SystemExit:
         shutil.rmtree(folder, ignore_errors=True)
@@ -68,7 +71,7 @@ def exit_on_signals():
     """Unwind on SIGTERM and Ctrl-C, so that nodes and servers are stopped. A second signal does not cut that short."""
     def unwind(number, _frame):
         for one in signal.SIGTERM, signal.SIGINT:
-            signal.signal(one, signal.SIG_IGN)
+            signal.signal(one, lambda *_: None)
         sys.exit(128 + number)
 
     for one in signal.SIGTERM, signal.SIGINT:
@@ -76,7 +79,8 @@ def exit_on_signals():
 
 
 def parse_options():
-    parser = argparse.ArgumentParser(prog="make day ARGS=", description=__doc__, epilog=f"Days: {', '.join(DAYS)}.")
+    parser = argparse.ArgumentParser(prog="make day", description=f"{__doc__} Give these arguments in ARGS.",
+                                     epilog=f"Days: {', '.join(DAYS)}.")
     parser.add_argument("days", nargs="*", metavar="DAY", help="a name, or a pattern such as 'limit*' (default: all)")
     parser.add_argument("--store", choices=STORES, default="postgresql", help="default: %(default)s")
     parser.add_argument("--executor", choices=list(APPS), default="process",

@@ -36,7 +36,7 @@ _AFTERWARDS_S = 1.5
 
 
 class NodeFailed(Exception):
-    """Raised when a node has exited although the plan did not stop it."""
+    """Raised when a node never became ready, or has exited although the plan did not stop it."""
 
 
 def obstacle(plan, executor):
@@ -157,7 +157,9 @@ class _Player:
         notes, end_s = self._notes(), self._now_s()
         for node in self._plan.nodes:
             if node not in first_nodes:  # its slots count from when it is ready
-                node.events[0].at_s = (self._nodes.ready_at(node) or NEVER) - self._begun_at
+                if (ready_at := self._nodes.ready_at(node)) is None:
+                    raise NodeFailed(f"{node.name} never became ready: see its log, and the machine's load")
+                node.events[0].at_s = ready_at - self._begun_at
         return notes, end_s
 
     def _now_s(self):
