@@ -22,7 +22,7 @@ import pytest
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
-COMMITS = {"1.0.0": "54a949fb", "1.1.0": "c44886c6"}
+COMMITS = {"1.0.0": "54a949fb", "1.1.0": "c44886c6", "1.2.0": "1e68a9ed"}
 SOURCES = ("core", "actors", "backends", "bootstrap")
 PUBLIC = re.compile(r"callboard(\.(testing|messages|web|django|sentry|tracing|pydantic_ai|openai_agents|celery"
                     r"|core\.errors))?")

@@ -1,4 +1,4 @@
-"""Durable jobs that 1.0.0 or 1.1.0 left in mid-flight wake up on today's code, and end rightly without warnings."""
+"""Durable jobs that a release has left in mid-flight wake up on today's code, and end rightly without warnings."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 import old_version
 import pytest
 from clikit import NodeProcess
-from old_version import V1_0, V1_1
+from old_version import V1_0, V1_1, V1_2
 from upgradekit import WAIT_S, becomes, reports, run_command
 
 import callboard
@@ -104,12 +104,13 @@ def test_old_leader_undoes_a_refused_job_only_after_its_cancel(source_of, empty_
 @pytest.mark.parametrize(("commit", "kind", "was_strict", "strict"), [
     *((V1_0, kind, "", "") for kind in ("sqlite", "sealed", "postgresql", "mariadb", "redis")),
     *((V1_1, kind, "strict", "strict") for kind in ("sealed", "postgresql", "redis")),
+    (V1_2, "sqlite", "", ""), (V1_2, "postgresql", "strict", "strict"), (V1_2, "redis", "", "strict"),
     (V1_0, "sqlite", "", "strict"), (V1_1, "sqlite", "", ""), (V1_1, "mariadb", "", "strict")])
 def test_jobs_stored_by_a_release_end_rightly_without_warnings(commit, kind, was_strict, strict, source_of, empty_url):
     old_source = source_of(commit)
     env = install_app(old_source, empty_url)
     of_sql = {} if kind == "redis" else {"booking": ["first on old", "second on new"]}
-    more = of_sql | (RESULTS_OF_1_1 if commit == V1_1 else {})
+    more = of_sql | (RESULTS_OF_1_1 if commit != V1_0 else {})
     leave_in_mid_flight(env | {"PYTHONPATH": str(old_source), "PYTHONDONTWRITEBYTECODE": "", "STRICT": was_strict},
                         (*ANSWERED, *more))
 
@@ -129,8 +130,10 @@ def test_jobs_stored_by_a_release_end_rightly_without_warnings(commit, kind, was
 
     assert effects() == expected
     assert (queue.job("failing").error, queue.state("account")) == ("refused", {"balance": 321})
-    if commit == V1_1:
+    if commit != V1_0:
         assert [queue.query("taking", name, timeout=0) for name in ("first", "status")] == ["tea", "done"]
     assert visible_pieces(queue, "streaming") == ["first on old", "between", "second on new"]
-    assert [event for event in node.events if event["event"] == "job.warning" or "unreadable" in event["event"]
+    changed = ["check 0", "check 1"] if commit == V1_2 else []  # their client differs, and 1.2.0 stored its checksum
+    assert [event["subject"] for event in node.events if event["event"] == "job.warning"] == changed
+    assert [event for event in node.events if "unreadable" in event["event"]
             or (event["level"] in {"error", "critical"} and event.get("job") != "failing")] == []

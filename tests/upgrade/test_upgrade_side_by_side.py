@@ -17,8 +17,9 @@ from kit import eventually
 from side_cluster import BOTH, DEADLINE_S, NEW, OLD, OTHER, PROGRAMS, Cluster
 from upgradekit import reports
 
-NEIGHBOURS = ("097b9287", old_version.V1_0, old_version.V1_1)
+NEIGHBOURS = ("097b9287", old_version.V1_0, old_version.V1_1, old_version.V1_2)
 """The commits beside which today's code has to work."""
+SINCE_1_1 = list(product(("postgresql", "redis"), NEIGHBOURS[2:]))
 KEY, LIMIT = "licence", 2
 
 
@@ -169,7 +170,8 @@ class Work:
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(("kind", "old_source"), [
-    pytest.param("postgresql", NEIGHBOURS[2], marks=pytest.mark.smoke), ("redis", NEIGHBOURS[2]),
+    pytest.param("postgresql", NEIGHBOURS[3], marks=pytest.mark.smoke), ("redis", NEIGHBOURS[3]),
+    ("postgresql", NEIGHBOURS[2]), ("redis", NEIGHBOURS[2]),
     ("postgresql", NEIGHBOURS[1]), ("redis", NEIGHBOURS[1]),
     pytest.param("redis", NEIGHBOURS[0], marks=pytest.mark.smoke), ("postgresql", NEIGHBOURS[0]),
 ], indirect=["old_source"])
@@ -236,8 +238,7 @@ def test_jobs_that_fell_asleep_on_the_old_version_end_on_the_new_one(cluster):
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("kind", "old_source"), [("postgresql", old_version.V1_1), ("redis", old_version.V1_1)],
-                         indirect=["old_source"])
+@pytest.mark.parametrize(("kind", "old_source"), SINCE_1_1, indirect=["old_source"])
 def test_clients_of_both_versions_reach_nodes_of_both_from_another_machine(cluster):
     for version in BOTH:
         cluster.start_producer(version)
@@ -253,8 +254,7 @@ def test_clients_of_both_versions_reach_nodes_of_both_from_another_machine(clust
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("kind", "old_source"), [("postgresql", old_version.V1_1), ("redis", old_version.V1_1)],
-                         indirect=["old_source"])
+@pytest.mark.parametrize(("kind", "old_source"), SINCE_1_1, indirect=["old_source"])
 def test_either_version_leads_and_resumes_a_parent_of_gathered_children(cluster):
     for version in BOTH:
         cluster.start_producer(version)
