@@ -53,7 +53,8 @@ def _past(store: JobStore, failed: int) -> None:
                 for queue, (name, usual) in _USUAL.items()}
         if ago <= _BAD_MINUTES:
             runs["emails"] = ("emails", "mail_receipt", 0, 0.1, failed // _BAD_MINUTES, "ConnectionRefusedError")
-        entries += [pasts.pools_minute(now - ago, runs.values(), NODE, sum(SLOTS.values())),
+        waits_s = [(1 + ago * 7 % 5) * 0.02 * 1.2**step for step in range(20)]
+        entries += [pasts.pools_minute(now - ago, runs.values(), NODE, sum(SLOTS.values()), waits_s),
                   pasts.leaders_minute(now - ago), pasts.keys_minute(now - ago, {"stripe": KeyUse(runs["charges"][2])})]
     pasts.write(store, entries)
     for version, ago in (("2.13.2", 3 * DAY), ("2.14.0", _DEPLOYED_MINUTES_AGO)):
