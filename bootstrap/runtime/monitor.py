@@ -93,6 +93,7 @@ class Monitor(Listener):
         """Read the cluster's metrics on the leader only, so that sums over nodes count them once."""
         from callboard.runtime.metrics import of_cluster  # noqa: PLC0415 - an extra
 
+        self._parts.store.store_now_ms()  # every node reports whether the store answers
         return list(of_cluster(self._parts.store)) if self._parts.epoch[0] else []
 
     def has_leader(self) -> bool:
