@@ -89,7 +89,7 @@ def activity(context: PageContext) -> dict[str, Any]:
     series = context.reads.get(("series", *chosen.items()),
                                lambda: series_of(context.now.runs, context.now.now_ms // MINUTE_MS, **chosen))
     return {"is_new": not any(one.completed or one.failed or one.cancelled or one.ready or one.running or one.delayed
-                              for one in queues),
+                              or one.assigned for one in queues),
             "latest": [(context.line(job, _remark(context, job)),
                         context.to.flow(job.id) if is_flow(job) else context.to.job(job.id)) for job in latest],
             "activity": series and _charts(context, series, chosen)}
@@ -144,9 +144,7 @@ def _span(time_s: float | None) -> str:
 
 def _remark(context: PageContext, job: JobRecord) -> str:
     outcome = f"failed: {read_error(job.error).kind}" if job.state is JobState.FAILED else "completed"
-    if job.started_ms is not None and job.finished_ms is not None:
-        outcome += f" after {span(max(0, job.finished_ms - job.started_ms))}"
-    return f"{outcome} in {job.queue}, {context.when(job.finished_ms or 0)}"
+    return f"{outcome}, {context.when(job.finished_ms or 0)}"
 
 
 def _time(context: PageContext, series: Series, bar: int) -> str:

@@ -102,7 +102,7 @@ def test_page_is_bounded_with_thousands_of_names(queue):
         report(queue, [("q", f"job-{node}-{number}", 1, 0.1) for number in range(150)], node=f"n{node}", waits_s=[1.0])
     board = Board(DEFAULT_STORE)
     assert "3,000 completed" in board.page()
-    assert board.page().count("job-") <= 2 * (CHOICES_MAX + SLOWEST_MAX)
+    assert board.page().count(">job-") <= CHOICES_MAX + SLOWEST_MAX
     assert "may lack some runs" in board.page(name="job-7-7")
 
 
