@@ -98,9 +98,12 @@ class WorkerProcesses:
         """Make, drain and end worker processes, so that there are as many as wanted."""
         context = self._context
         with context.lock:
-            if not context.host.up:
-                return
             self._resize()
+            if not context.host.up:
+                if self._single:  # its process may have outlived an unloaded fork server, and takes the lost jobs
+                    context.jobs.extras_allowed = 0
+                    context.place()
+                return
             active = [link for link in self.links if _active(link)]
             wanted = self.wanted
             draining = [link for link in self.links if link.draining and not (link.recycle or link.is_extra)]

@@ -165,3 +165,17 @@ def test_a_fork_server_that_is_needed_is_not_unloaded(kind, why, tmp_path):
         rig.pool.watch.tick = lambda: (ticks.append(guards(rig)), pool_tick())
         eventually(lambda: len(ticks) >= 4, 30, "it could have rested")
         assert not any(ticks)
+
+
+@pytest.mark.slow
+def test_pool_goes_on_if_the_app_can_not_be_imported_for_a_lost_job(kind, tmp_path):
+    (tmp_path / "app.py").write_text("import executor_app")
+    with running(kind, app=(str(tmp_path / "app.py"),)) as rig:
+        rests(rig)
+        (tmp_path / "app.py").write_text("raise ImportError('a deploy is under way')")
+        lost = rig.start("nothing", losses=1)
+        rig.recorder.wait(lambda recorder: lost in recorder.reserved, "a slot for the lost job")
+        rig.pool.admit([lost])
+        assert rig.end(lost).kind == EndKind.COMPLETED
+        rig.recorder.wait(lambda recorder: len(recorder.of("template.died")) > 1, "another failed import")
+        assert rig.pool.readiness().ready == 2
