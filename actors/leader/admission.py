@@ -73,6 +73,10 @@ class AdmissionControl:
         self._store = store
         self._read_survey = survey or (lambda epoch: store.survey(epoch, READ_MAX))
         self._survey: Survey | None = None  # this round's, if it has made one
+        self.earlier_survey: Survey | None = None
+        """The survey for the next round, if one was made before its change feed was read."""
+        self.has_backlog = False
+        """True if waiting jobs competed with ready ones in the last full round."""
         self._prefetches = prefetches
         self._admission: Admission | None = None
         self._unanswered: RoundWrite | None = None
@@ -130,6 +134,7 @@ class AdmissionControl:
     def competes_in(self, survey: Survey) -> bool:
         """Return whether a waiting job may be next for a free slot that a ready job would get."""
         admission = self._admission
+        self.has_backlog = admission is not None and any(map(admission.competes_for, survey.ready))
         if admission is None or not survey.ready or admission.empty:
             return False
         free = free_slots(survey)
@@ -157,7 +162,7 @@ class AdmissionControl:
         if self._unanswered is not None:
             self._answered(writer, self._unanswered)
             return True
-        self._survey = None
+        self._survey = self.earlier_survey
         rows, now_ms = self._rows_of(feed, read_ms)
         self._counter.drop_erased(feed)
         reloads = [one for one in feed if one.job_id == LIMITED and one.state is JobState.RUNNING]
@@ -208,12 +213,13 @@ class AdmissionControl:
         """
         slots = self._slots_of(now_ms, at_once=admission.resting or bool(stalled))
         admission.set_aging(self._aging_s)
+        admission.prefetch.begin_round(self._survey)
         if not self._prefetches or not (stalled or admission.needs_survey(now_ms)):
             admission.free_slots.begin_round({}, {})
             return
-        self._survey = survey = self._read_survey(epoch)
+        self._survey = survey = self._survey or self._read_survey(epoch)
         free = {queue: 0 if slots.get(queue) == 0 else jobs for queue, jobs in free_slots(survey).items()}
-        known = {*admission.waiting.queue_shares, *admission.waiting.deferred.queues, *stalled}
+        known = admission.queues
         asks = [ListHead(queue, free[queue]) for queue in survey.ready if free.get(queue) and queue in known]
         for queue in survey.ready.keys() & free.keys() - known:  # without their ranks, ready jobs go first
             free[queue] = max(0, free[queue] - survey.ready[queue])

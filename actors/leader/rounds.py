@@ -252,23 +252,26 @@ class Rounds(Component):
         """Make due jobs ready, survey the store, and assign."""
         self._promote(epoch)
         survey = self._survey(epoch)
-        if self._trusted() and self._flows.admission.competes_in(survey):
-            survey = self._admit_first(epoch, survey)
         if self._trusted():
             self._reroute(epoch, survey)
-            if self.now() < self.hours.until_s:
-                self._assign(epoch, survey)
-            else:  # a queue may have closed during the store calls
+            if self.now() >= self.hours.until_s:  # a queue may have closed during the store calls
                 self.later(POLL_GAP_S, Round())
+            elif not self._admit_and_assign(epoch, survey):
+                self._assign(epoch, survey)
             self.state = self.state.prepared(self.delivery.session, self._unprepared_queues())
         self._health.back()
         self._health.report_progress()
 
-    def _admit_first(self, epoch: Epoch, survey: Survey) -> Survey:
-        """Let waiting jobs take their places before ready ones fill the free slots. Return a current survey."""
+    def _admit_and_assign(self, epoch: Epoch, survey: Survey) -> bool:
+        """Let waiting jobs take their places before ready ones fill the free slots. Return whether that has assigned.
+
+        The change feed is read after the survey, so it has the end of each key holder whose slot is free there.
+        """
+        if not self._flows.admission.competes_in(survey):
+            return False
         writes = self._writes
-        self.later(self._flows.advance(epoch, self.assigner.most, at_once=True), FlowsDue())
-        return survey if self._writes == writes else self._survey(epoch)
+        self.later(self._flows.advance(epoch, self.assigner.most, self._record_survey(survey)), FlowsDue())
+        return self._writes > writes and not self._outliers.steers()
 
     def survey_nodes(self, epoch: Epoch) -> Survey:
         """Return a survey with only the sessions that may receive jobs."""

@@ -195,7 +195,7 @@ class Flows:
         self.admission = AdmissionControl(parts.store, survey=survey)
         self._checks = RoutineChecks(parts.clock.boot_s)
         self._gathers_until_s = 0.0
-        self._assign = assign
+        self._assign, self._survey = assign, survey
         self._concluded: Collection[str] = ()
         self._defers_until_s = math.inf
 
@@ -204,19 +204,22 @@ class Flows:
         self.admission.begin()
         self._concluded = ()
 
-    def advance(self, epoch: Epoch, limit: int, *, at_once: bool = False) -> float:
+    def advance(self, epoch: Epoch, limit: int, survey: Survey | None = None) -> float:
         """Run one round, and return the seconds until the next. Store errors propagate.
 
-        Unless `at_once`, changes that start no job may wait for others.
+        Changes that start no job may wait for others, unless the free slots of a `survey` are about to be filled.
         """
-        if not at_once and (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
+        if survey is None and (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
             return max(left_s, GATHER_S)
         again, self._again = self._again, frozenset()
+        if survey is None and self.admission.has_backlog:
+            survey = self._survey(epoch)
         found = _read(self._parts.store, epoch, limit, again, self.admission, self._checks)
-        if not again and not at_once and (left_s := self._defer_s(found)) > 0:
+        if not again and survey is None and (left_s := self._defer_s(found)) > 0:
             return max(left_s, GATHER_S)
         self._defers_until_s = math.inf
         concluded, self._concluded = self._concluded, ()
+        self.admission.earlier_survey = survey
         done = _process(self._parts.store, epoch, limit, found, self.admission, self._checks, assign=self._assign,
                         concluded=concluded)
         self._again = done.again

@@ -143,6 +143,14 @@ class LimitedJobs(Component):
         self._capacity = capacity
         self._start_watch = start_watch
         self._starts_at_s = math.inf
+        self._keeps_slots = False
+
+    def keep_slots(self) -> None:
+        """Have the executor keep the slots of key holders for the prefetched jobs. Call after any runs have ended."""
+        givers = self._pool.starts.givers
+        if givers or self._keeps_slots:
+            self._keeps_slots = bool(givers)
+            self._pool.executor.keep_slots(givers)
 
     def check_permits(self) -> None:
         """Read and write the permits that are due, and schedule the next check."""
@@ -166,12 +174,15 @@ class LimitedJobs(Component):
             self.emit("worker.take_failed", error=message.error)
         pool.take_error = message.error
         ranges, refused = pool.starts.answered(message, self.now())
+        self.keep_slots()
         if ranges:
             pool.executor.submit(ranges)
             self._start_watch.jobs_changed()
         if refused:
             pool.outbox.add([not_admitted(job) for job in refused])
             pool.flush()
+        if message.prefetched:
+            self._capacity.report()
         self._capacity.sample_load()
         self.check_permits()
 

@@ -65,6 +65,16 @@ class StartPermits:
         """The number of jobs that wait here for their keys."""
         return len(self._keys) + len(self._turns)
 
+    @property
+    def awaiting_keys(self) -> int:
+        """The number of those that wait for a limit key."""
+        return len(self._keys)
+
+    @property
+    def givers(self) -> frozenset[Token]:
+        """The runs that will hand their keys over to prefetched jobs."""
+        return self._keys.givers
+
     def without_limited(self, ranges: Sequence[AssignedRange]) -> list[AssignedRange]:
         """Hold back the jobs that need a permit, and return the others. A failed() hook needs none."""
         self._waiting |= {assigned.job.token: assigned for assigned in ranges

@@ -15,6 +15,7 @@ from callboard.core.execution.outcome import QueueDefaults
 from callboard.core.execution.prefetch import CHECK_S, Supply
 from callboard.core.execution.runs import SLOTS_MAX
 from callboard.core.execution.slots import order_for
+from callboard.core.limits.handover import KeyWaiters
 from callboard.core.messages import (
     Adjust,
     DesiredChanged,
@@ -85,6 +86,7 @@ class PoolCapacity(Component):
         self.ended = 0  # runs, so not the jobs that were released
         self._ready = pool.config.slots
         self._is_checking = False
+        self._key_waiters = KeyWaiters()
 
     def sample_load(self) -> None:
         """Record the number of busy slots, for prefetching and statistics."""
@@ -173,6 +175,8 @@ class PoolCapacity(Component):
         capacity = 0 if pool.stopping else pool.executor.capacity(self._wanted_s())
         if limit is not None:
             capacity = min(capacity, self._ready + limit)
+        force |= self._key_waiters.see(pool.starts.awaiting_keys, self.now())
+        capacity = self._key_waiters.capacity(capacity, self._ready)
         slots = 0 if pool.stopping else self.slots  # so the store knows, even if the node is killed mid-stop
         last = self._reported
         if not force and last is not None and last.slots == slots and (

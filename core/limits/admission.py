@@ -79,6 +79,7 @@ class Admission:
         self.plain: dict[str, LimitedRow] = {}
         """Jobs whose entries need no read when they end: they count for no rate, and take over no limit key."""
         self._of_queue: dict[str, set[str]] = {}  # the admitted jobs
+        self._emptied: set[str] = set()  # queues that had admitted jobs since no job last waited for a key
         self._positions: dict[str, int] = {}  # where they return to, if they don't start
         self._keyless: set[str] = set()  # unroutable ones that have given up their keys
         self.free_slots = FreeSlots()
@@ -103,7 +104,7 @@ class Admission:
     # Store reads and writes
 
     def needs_survey(self, now_ms: int) -> bool:
-        """Return whether this round may admit jobs that need a free slot.
+        """Return whether this round may admit jobs that need a free slot, or are prefetched to a certain pool.
 
         A tenant's job that is alone in its queue needs none: it can keep nothing from another.
         """
@@ -113,8 +114,14 @@ class Admission:
                 return True
             if waiting.lengths[waiting.queue_shares[queue].only_list or ""] != 1:
                 return True
-        keys = (key for key in waiting.open if any(one.startswith(SHARE) for one in waiting.of_key[key]))
+        keys = (key for key in waiting.open
+                if self.prefetch.wanted(key) or any(one.startswith(SHARE) for one in waiting.of_key[key]))
         return bool(waiting.inactive) or any(self._room_of(key, now_ms) > 0 for key in keys)
+
+    @property
+    def queues(self) -> set[str]:
+        """The queues that may have waiting jobs. Those under a key are known only by the jobs admitted before."""
+        return {*self.waiting.queues_awaited, *self._of_queue, *self._emptied}
 
     def wants(self, now_ms: int, slots: Mapping[str, int]) -> list[tuple[str, int]]:
         """Return the wait lists to read, with job counts. `slots` is the cluster's total by queue, 0 if paused."""
@@ -168,6 +175,8 @@ class Admission:
         specs = self._inside.values()
         self.capacity.evict(lambda: {key for spec in specs for key in spec.keys}.union(self.waiting.of_key))
         self.serial.evict(lambda: {spec.serial for spec in specs if spec.serial})
+        if not self.waiting.of_key or len(self._emptied) > _QUEUES_MAX:
+            self._emptied.clear()
         shares = self.waiting.queue_shares
         if len(shares) > _QUEUES_MAX:
             for queue in shares.keys() - self._of_queue.keys() - set(self.waiting.queues_awaited):
@@ -281,7 +290,7 @@ class Admission:
         """Record the survey's spare capacity, and return `KeyPrefetch.plan`."""
         if self.serial.ids:
             self.serial.spare = spare_room(survey, self.prefetch.unplanned)
-        return self.prefetch.plan(survey, decide)
+        return self.prefetch.plan(survey, decide, self.free_slots.ready)
 
     def ended_waiting(self, job_id: str) -> None:
         """Record the end of a job that held no keys."""
@@ -488,7 +497,7 @@ class Admission:
     def _admit_job(self, row: LimitedRow, flags: int, position: int, now_ms: int) -> AdmissionStep:
         """Admit a job. `position` is that for a list of keys or tenants, and has the job's due time."""
         spec = spec_of(row.key_spec)
-        self.prefetch.admitted(row, spec.queue, flags, now_ms)
+        self.prefetch.admitted(row, flags, self.free_slots.rank_of(spec, position), now_ms)
         if spec.serial:
             self.serial.admitted(row.id, spec.serial, now_ms)
         if _needs_slot(row, spec):
@@ -626,6 +635,7 @@ class Admission:
         self._of_queue[spec.queue].remove(row.id)
         if not self._of_queue[spec.queue]:
             del self._of_queue[spec.queue]
+            self._emptied.add(spec.queue)
         self._release_keys(row.id, spec)
 
     def _release_keys(self, job_id: str, spec: KeySpec) -> None:

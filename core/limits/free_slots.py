@@ -44,7 +44,8 @@ class FreeSlots:
         self.aging_s: Mapping[str, float] = {}
         """The aging of the queues that have one."""
         self._free: Mapping[str, int] = {}
-        self._ready: Mapping[str, Sequence[Waiter]] = {}
+        self.ready: Mapping[str, Sequence[Waiter]] = {}
+        """The first ready jobs of the queues that have both ready jobs and free slots."""
         self._taken: Counter[str] = Counter()
         self._by_tenants: Counter[str] = Counter()
         self._passed: dict[str, str] = {}  # by queue: the first ready job when a tenant's job last went ahead of it
@@ -53,7 +54,7 @@ class FreeSlots:
 
     def begin_round(self, free: Mapping[str, int], ready: Mapping[str, Sequence[Waiter]]) -> None:
         """Record each surveyed queue's free slots, and up to as many of its first ready jobs."""
-        self._free, self._ready = free, ready
+        self._free, self.ready = free, ready
         self._taken.clear()
         self._by_tenants.clear()
         self._owed = {queue for queue, jobs in ready.items() if jobs and jobs[0].id == self._passed.get(queue)}
@@ -75,7 +76,7 @@ class FreeSlots:
 
     def rank_limit(self, queue: str) -> float:
         """Return the rank before which a job gets one of the remaining slots; ready jobs fill them from there on."""
-        room, ready = self.room(queue), self._ready.get(queue, ())
+        room, ready = self.room(queue), self.ready.get(queue, ())
         if not room:
             return -inf
         return ready[room - 1].position if len(ready) >= room else inf
@@ -94,7 +95,7 @@ class FreeSlots:
 
         Otherwise one tenant's backlog would hold up all later jobs that have no tenant.
         """
-        ready, free = self._ready.get(queue, ()), self._free[queue]
+        ready, free = self.ready.get(queue, ()), self._free[queue]
         rivals = bisect_right(ready, priority_offset, key=lambda job: job.position - job.due_ms)
         half = (free + (queue in self._owed)) // 2
         return self._by_tenants[queue] < free - min(rivals, half)
@@ -107,7 +108,7 @@ class FreeSlots:
         self._taken[queue] += 1
         if spec.tenant is not None:
             self._by_tenants[queue] += 1
-            if ready := self._ready.get(queue):
+            if ready := self.ready.get(queue):
                 self._passed[queue] = ready[0].id
         if from_key:
             self._keys_next.discard(queue)

@@ -6,6 +6,7 @@ prefetched job, so the leader, which does not know yet, gives the key to no othe
 
 from __future__ import annotations
 
+from math import ceil
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
@@ -32,6 +33,32 @@ def chains_of(handovers: Iterable[Handover]) -> list[tuple[Held, ...]]:
     return list(by_last.values())
 
 
+class KeyWaiters:
+    """The room that a pool needs for jobs that wait for their keys, which use capacity but no slot.
+
+    It goes by their recent peak. Their number drops at each handover, and other jobs would then take the room.
+    """
+
+    def __init__(self) -> None:
+        """Start at 0."""
+        self._peak = 0
+        self._until_s = 0.0
+
+    def see(self, jobs: int, now_s: float) -> bool:
+        """Record their current number, and return whether the peak has changed."""
+        before = self._peak
+        if jobs >= before or now_s >= self._until_s:
+            self._peak, self._until_s = jobs, now_s + PATIENCE_S
+        return self._peak != before
+
+    def capacity(self, usual: int, slots: int) -> int:
+        """Return a pool's capacity with that room. Slots that get a job by handover need no other prefetched one."""
+        if not self._peak or not usual or not slots:
+            return usual
+        for_other_slots = ceil((usual - slots) * max(0, slots - self._peak) / slots)
+        return max(usual, slots + self._peak + for_other_slots)
+
+
 class PoolKeys:
     """A pool's holders of transferable keys, and the prefetched jobs that wait for them."""
 
@@ -52,6 +79,12 @@ class PoolKeys:
     def __contains__(self, token: object) -> bool:
         """Return whether a run is a waiting prefetched job."""
         return token in self._prefetched
+
+    @property
+    def givers(self) -> frozenset[Token]:
+        """The holders whose keys prefetched jobs wait for."""
+        wanted = {key for key, _ in self._prefetched.values()}
+        return frozenset(token for token, key in self._holders.items() if key in wanted) if wanted else frozenset()
 
     def holds(self, token: Token, key: str) -> None:
         """Record that a run holds its key."""

@@ -7,9 +7,11 @@ prefetched job per short job, up to its concurrency limit, and loses half of the
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import Counter
 from itertools import groupby, islice
 from operator import attrgetter
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.caches import transient_cache
@@ -22,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
     from callboard.core.limits.key_capacity import KeyCapacity, Reservations
-    from callboard.core.records import Plan, Survey
+    from callboard.core.records import Plan, SessionView, Survey, Waiter
 
 BRIEF_MS: Final = 1_000
 """Bound of a short job, from admission until its end is processed, including its wait as a prefetched job."""
@@ -57,6 +59,8 @@ class KeyPrefetch:
         self._of_key: dict[str, dict[str, None]] = {}  # in order of admission
         self._wanted: dict[str, int] = {}
         self._since_ms: dict[str, int] = {}
+        self._full_pools: Survey | None = None  # this round's survey, if it shows a backlog
+        self._routable: dict[str, int] = {}  # by key: the prefetched jobs for which its holders' pools have room
         self._returning: dict[str, str] = {}  # the keys of prefetched jobs on their way back to the wait list, by job
 
     @property
@@ -112,24 +116,36 @@ class KeyPrefetch:
         else:
             self._wanted.pop(key, None)
 
-    def admitted(self, row: LimitedRow, queue: str, flags: int, now_ms: int) -> None:
+    def begin_round(self, survey: Survey | None) -> None:
+        """Record the survey that a round under a backlog begins with."""
+        self._full_pools = survey if survey is not None and survey.ready else None
+        self._routable = {}
+
+    def admitted(self, row: LimitedRow, flags: int, rank: int, now_ms: int) -> None:
         """Record any admitted job for the next plan, and the time if its key is transferable."""
         if (key := key_to_hand_over(row.key_spec)) is not None:
             self._since_ms[row.id] = now_ms
-        self.unplanned.append(Admitted(row.id, queue, row.position, key if flags == PREFETCHED else None))
+            if flags == PREFETCHED and key in self._routable:
+                self._routable[key] -= 1
+        self.unplanned.append(Admitted(row.id, spec_of(row.key_spec).queue, rank, key if flags == PREFETCHED else None))
 
     def keep_together(self, jobs: int) -> None:
         """Route the last `jobs` admitted jobs to one pool."""
         self.unplanned[-jobs:] = [one._replace(in_batch=True) for one in self.unplanned[-jobs:]]
 
-    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
-        """Plan with `decide`, but route newly admitted prefetched jobs to the pools that hold their keys."""
+    def plan(self, survey: Survey, decide: Callable[[Survey], Plan], ready: Mapping[str, Sequence[Waiter]]) -> Plan:
+        """Plan with `decide`, but route newly admitted prefetched jobs to the pools that hold their keys.
+
+        `ready` has the first jobs that were ready before, of the queues where they were read.
+        """
         admitted, self.unplanned = self.unplanned, []
-        if not admitted or not (self.keys or any(one.in_batch for one in admitted)):
+        if not admitted or not (self.keys or self._wanted or any(one.in_batch for one in admitted)):
             return decide(survey)
-        lacking = {key: self._routing.lacking(sorted(self._capacity.held.get(key, ())), self.of(key))
-                   for key in {one.follows for one in admitted} if key is not None}
-        return self._routing.plan(survey, admitted, lacking, decide)
+        lacking = {key: self._lacking(key) for key in {one.follows for one in admitted} if key is not None}
+        return self._routing.plan(survey, admitted, lacking, decide, ready)
+
+    def _lacking(self, key: str) -> Counter[Pool]:
+        return self._routing.lacking(sorted(self._capacity.held.get(key, ())), self.of(key))
 
     def taken_over(self, rows: Iterable[LimitedRow]) -> None:
         """Record as key holders the jobs that the store no longer shows as prefetched."""
@@ -171,7 +187,15 @@ class KeyPrefetch:
             return 0
         if key in self._returning.values():  # a later job must not pass it
             return 0
-        return max(0, min(self.wanted(key) - len(self.of(key)), PREFETCHED_MAX - len(self._keys)))
+        room = max(0, min(self.wanted(key) - len(self.of(key)), PREFETCHED_MAX - len(self._keys)))
+        if not room or self._full_pools is None:
+            return room
+        # Under a backlog, a job on another pool than its key's holders would get the key and then wait for a slot.
+        if key not in self._routable:
+            free = _free_capacity(self._full_pools)
+            routable = sum(min(jobs, free.get(pool, 0)) for pool, jobs in self._lacking(key).items())
+            self._routable[key] = max(0, routable - self._routing.unrouted(self.of(key)))
+        return min(room, self._routable[key])
 
     def released(self, row: LimitedRow, state: JobState, awaited: Collection[str], now_ms: int) -> None:
         """Adjust a key's target number of prefetched jobs when a job releases it, if the key is `awaited` by others."""
@@ -194,14 +218,14 @@ class Admitted(NamedTuple):
     """A job that has just become ready.
 
     Attributes:
-        position: Its former position in its wait list.
+        rank: Its rank in its queue.
         follows: The key for which it is prefetched, if any.
         in_batch: It is one of several jobs of a serial key, which must go to one pool.
     """
 
     id: str
     queue: str
-    position: int
+    rank: int
     follows: str | None
     in_batch: bool = False
 
@@ -217,26 +241,34 @@ class PrefetchRouting:
         """Forget a job that is no longer admitted."""
         self._pools.pop(job_id, None)
 
+    def unrouted(self, job_ids: Iterable[str]) -> int:
+        """Count the jobs that were left ready. They take the next room in any pool, before later ones."""
+        return sum(job_id not in self._pools for job_id in job_ids)
+
     def lacking(self, holders: Iterable[str], prefetched: Iterable[str]) -> Counter[Pool]:
         """Return by pool how many of a key's holders have no prefetched job there."""
         have, follow = (Counter(self._pools[one] for one in ids if one in self._pools) for ids in (holders, prefetched))
         return have - follow
 
     def plan(self, survey: Survey, admitted: Sequence[Admitted], lacking: Mapping[str, Counter[Pool]],
-             decide: Callable[[Survey], Plan]) -> Plan:
+             decide: Callable[[Survey], Plan], ready: Mapping[str, Sequence[Waiter]] = MappingProxyType({})) -> Plan:
         """Plan with `decide`, but send each key's prefetched jobs to the pools that lack them."""
         by_queue: dict[str, list[Admitted]] = {}
-        for one in sorted(admitted, key=attrgetter("position")):
+        for one in sorted(admitted, key=attrgetter("rank")):
             by_queue.setdefault(one.queue, []).append(one)
         by_queue = {queue: jobs for queue, jobs in by_queue.items() if len(jobs) <= survey.ready.get(queue, 0)}
-        preferred = dict(_preferred_pools(survey, [one for jobs in by_queue.values() for one in jobs], lacking))
-        plan = decide(survey._replace(ready={
-            queue: ready - sum(one.id in preferred for one in by_queue.get(queue, ()))
-            for queue, ready in survey.ready.items()}))
+        preferred = dict(_preferred_pools(survey, [one for jobs in by_queue.values() for one in jobs], lacking,
+                                          has_backlog=bool(ready)))
+        plan = decide(survey._replace(sessions=_holding(survey.sessions, Counter(preferred.values())), ready={
+            queue: count - sum(one.id in preferred for one in by_queue.get(queue, ()))
+            for queue, count in survey.ready.items()}))
         assignments = [one for one in plan.assignments if one.queue not in by_queue]
         for queue, jobs in by_queue.items():
             usual = [(one.session, one.pool) for one in plan.assignments if one.queue == queue for _ in range(one.jobs)]
-            pools = self._deal(usual, survey.ready[queue] - len(jobs), jobs, preferred)
+            older = survey.ready[queue] - len(jobs)
+            if queue in ready:
+                older = min(older, bisect_right(ready[queue], jobs[0].rank, key=attrgetter("position")))
+            pools = self._deal(usual, older, jobs, preferred)
             assignments += [Assignment(*pool, queue, len(list(run))) for pool, run in groupby(pools)]
         return plan._replace(assignments=tuple(assignments))
 
@@ -249,7 +281,7 @@ class PrefetchRouting:
                 break
             pools.append(pool)
             self._pools[one.id] = pool
-        return pools
+        return [*pools, *rest]
 
 
 def spare_room(survey: Survey, admitted: Iterable[Admitted]) -> dict[str, int]:
@@ -262,14 +294,29 @@ def spare_room(survey: Survey, admitted: Iterable[Admitted]) -> dict[str, int]:
     return spare
 
 
+def _holding(sessions: Sequence[SessionView], more: Mapping[Pool, int]) -> tuple[SessionView, ...]:
+    """Return the sessions as they will be with so many more jobs in these pools."""
+    changed = {session for session, _ in more}
+    return tuple(view if view.session not in changed else view._replace(pools=tuple(
+        pool._replace(held=pool.held + more.get((view.session, pool.report.name), 0)) for pool in view.pools))
+        for view in sessions)
+
+
+def _free_capacity(survey: Survey) -> dict[Pool, int]:
+    return {(view.session, pool.report.name): max(0, pool.report.capacity - pool.held)
+            for view in survey.sessions if not view.draining for pool in view.pools}
+
+
 def _preferred_pools(survey: Survey, jobs: Sequence[Admitted],
-                     lacking: Mapping[str, Counter[Pool]]) -> Iterator[tuple[str, Pool]]:
+                     lacking: Mapping[str, Counter[Pool]], *, has_backlog: bool) -> Iterator[tuple[str, Pool]]:
     """Yield jobs' preferred pools; none during isolation, as only the usual plan knows the reserved nodes."""
     if survey.isolated or any(view.isolating for view in survey.sessions):
         return
     views = {(view.session, pool.report.name): pool for view in survey.sessions if not view.draining
              for pool in view.pools}
     room = {pool: min(view.report.capacity, _LEVEL_MAX * view.report.slots) - view.held for pool, view in views.items()}
+    if has_backlog:  # other jobs keep every pool above that level
+        room = _free_capacity(survey)
     # All batches of a queue go to one pool, because the store interleaves the jobs of different keys.
     for queue, batches in groupby((one for one in jobs if one.in_batch), attrgetter("queue")):
         free = {pool: view.report.capacity - view.held for pool, view in views.items()

@@ -48,10 +48,19 @@ class Executor(Protocol):
         ...
 
     def submit(self, ranges: Sequence[AssignedRange]) -> None:
-        """Run jobs as slots become free. A job with losses runs with nothing queued behind it. Never blocks.
+        """Run jobs as slots become free, in the order of their tokens. Never blocks.
 
+        A job with losses runs with nothing queued behind it.
         A `careful` job gets a free slot with nothing queued behind it, is reported through `on_reserved`, and starts
         only on `admit`. Other jobs continue meanwhile. If its process exits before that, it is reported again.
+        """
+        ...
+
+    def keep_slots(self, tokens: frozenset[Token]) -> None:
+        """Once one of these jobs has ended, start no waiting job until the next call, so that its slot stays free.
+
+        Meanwhile the caller submits the prefetched job that takes over its key. That one goes before all jobs that
+        were assigned after the ended one. Earlier ones have been passed once, and get the slot instead.
         """
         ...
 

@@ -39,6 +39,9 @@ class FakeExecutor:
             self.backlog.extend(TakenJobs(assignments))
         self._io_loop()
 
+    def keep_slots(self, tokens):
+        """Keep none: the next job in the backlog takes a free slot."""
+
     def _io_loop(self):
         with self.lock:
             back, ready, reserved = [], [], []

@@ -76,9 +76,17 @@ class PendingJobs:
         """Return True if any job is pending."""
         return bool(self._plain or self._suspects)
 
-    def add(self, assigned: AssignedRange) -> None:
-        """Append an assignment."""
-        (self._suspects if assigned.job.suspect else self._plain).append(assigned)
+    def add(self, assigned: AssignedRange, giver: Token | None = None) -> None:
+        """Add an assignment. One that has waited on the node for its key goes before those assigned after it.
+
+        If it has taken over the key of the run `giver`, it also takes that run's place in the order.
+        """
+        ranges = self._suspects if assigned.job.suspect else self._plain
+        token = giver or assigned.job.token
+        if ranges and assigned.job.limited and token < ranges[-1].job.token:
+            ranges.insert(next(at for at, one in enumerate(ranges) if token < one.job.token), assigned)
+        else:
+            ranges.append(assigned)
 
     def add_first(self, ranges: Sequence[AssignedRange]) -> None:
         """Prepend assignments, keeping their order."""

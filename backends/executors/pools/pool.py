@@ -70,6 +70,12 @@ class ProcessPool:
         if has_outcomes:
             self.host.io_loop.call(self._context.deliver)
 
+    def keep_slots(self, tokens: frozenset[Token]) -> None:
+        """See Executor."""
+        with self.lock:
+            self.jobs.keep_slots(tokens)
+            self._context.place()
+
     def capacity(self, ahead_s: float = AHEAD_MAX_S) -> int:
         """See Executor; 0 while nothing can be started."""
         with self.lock:

@@ -68,6 +68,8 @@ class PoolJobs:
         self._pending = PendingJobs()
         self._withheld: list[Token] = []
         self._withdrawn: frozenset[Token] = frozenset()
+        self._key_holders: frozenset[Token] = frozenset()
+        self._giver: Token | None = None  # one of them that has ended
 
     def accept(self, ranges: Sequence[AssignedRange]) -> None:
         """Add assignments to the pending jobs."""
@@ -82,7 +84,7 @@ class PoolJobs:
             all_bytes += size
             large = size > FRAME_MAX_BYTES and max(map(len, bodies)) > FRAME_MAX_BYTES
             if not large and (job.error is None or len(job.error) <= RECORD_MAX_BYTES):
-                self._pending.add(assigned)
+                self._pending.add(assigned, self._giver)
             elif len(bodies) == 1:
                 self._unfit([assigned])
             else:
@@ -112,7 +114,7 @@ class PoolJobs:
 
         For a careful job a slot is kept free: it starts when it is admitted.
         """
-        if not self._pending and not self._withheld:
+        if (not self._pending and not self._withheld) or (self._key_holders and self._keeps_slot()):
             return []
         suspect = any(link.work.kept.suspect for link in links)
         if self._withheld and not suspect:
@@ -147,6 +149,17 @@ class PoolJobs:
         for position, batch in batches.items():
             self._unfit(open_links[position].work.give(batch, self.timeout_s))
         return [(open_links[position], min(map(_LIMIT, batch))) for position, batch in batches.items()]
+
+    def keep_slots(self, tokens: frozenset[Token]) -> None:
+        """See `Executor.keep_slots`."""
+        self._key_holders, self._giver = tokens, None
+
+    def _keeps_slot(self) -> bool:
+        if self._giver is None:
+            ended = [token for run in self.completed for token in run.among(self._key_holders)]
+            ended += [end.token for end in self.others if end.token in self._key_holders]
+            self._giver = min(ended, default=None)
+        return self._giver is not None
 
     def _extra_for_next(self, links: Sequence[ProcessLink]) -> ProcessLink | NoExtra:
         """Return the extra process for the next suspect, if that is a lost job."""
@@ -332,6 +345,7 @@ class PoolJobs:
         """Discard the pending jobs and the unsettled deaths, and return their number."""
         unsettled = len(self.unsettled)
         self.unsettled.clear()
+        self.keep_slots(frozenset())
         return unsettled + sum(len(assigned.bodies) for assigned in self._pending.clear())
 
     def _not_started(self, ranges: Iterable[AssignedRange]) -> None:

@@ -44,7 +44,7 @@ class Host:
 
 
 class SimulatedExecutor:
-    """An executor that starts jobs in arrival order while the lease lasts."""
+    """An executor that starts jobs in the order of their tokens while the lease lasts."""
 
     def __init__(self, node: NodeContext, slots: int) -> None:
         self._node, self._world, self._main, self._process = node, node.world, node.main, node.subprocesses
@@ -58,6 +58,9 @@ class SimulatedExecutor:
         self._following: set[Token] = set()  # all but the first token of each assignment
         self._ends: list[RunEnd] = []
         self._reserved: list[Token] = []
+        self._key_holders: frozenset[Token] = frozenset()
+        self._giver: Token | None = None  # one of them that has ended
+        self._order: dict[Token, Token] = {}  # for a job that has taken over a key, the token of its giver
 
     # Calls from the Worker
 
@@ -70,8 +73,14 @@ class SimulatedExecutor:
         for job in TakenJobs(ranges):
             self._node.checks.submitted(self._node.name, job)
             self._backlog[job.token] = job
+            if job.limited and self._giver is not None:
+                self._order[job.token] = self._giver
         if self._holding:
             self.recall()
+        self._process.do(self._fill)
+
+    def keep_slots(self, tokens: frozenset[Token]) -> None:
+        self._key_holders, self._giver = tokens, None
         self._process.do(self._fill)
 
     def admit(self, tokens: Sequence[Token], refused: Sequence[Token] = ()) -> None:
@@ -110,6 +119,7 @@ class SimulatedExecutor:
         dropped = len(self._backlog) + len(self._awaiting_mark) + len(self._running)
         for held in (self._backlog, self._awaiting_mark, self._admitted, self._running):
             held.clear()
+        self._key_holders, self._giver = frozenset(), None
         return dropped
 
     def hold(self) -> None:
@@ -130,8 +140,8 @@ class SimulatedExecutor:
         for token in [token for token in self._awaiting_mark if token in self._admitted]:
             self._admitted.remove(token)
             self._start(self._awaiting_mark.pop(token))
-        while self._backlog and len(self._running) + len(self._awaiting_mark) < self._slots:
-            job = self._backlog.pop(next(iter(self._backlog)))
+        while self._backlog and self._giver is None and len(self._running) + len(self._awaiting_mark) < self._slots:
+            job = self._backlog.pop(min(self._backlog, key=lambda token: self._order.get(token, token)))
             if job.careful:
                 self._awaiting_mark[job.token] = job
                 self._reserved.append(job.token)
@@ -170,6 +180,8 @@ class SimulatedExecutor:
 
     def _end(self, end: RunEnd) -> None:
         self._ends.append(end)
+        if self._giver is None and end.token in self._key_holders:
+            self._giver = end.token
         self._report_soon()
 
     def _report_soon(self) -> None:
