@@ -30,6 +30,7 @@ from callboard.core.limits.free_slots import FreeSlots
 from callboard.core.limits.holder_checks import HolderChecks, can_be_withdrawn, is_unroutable
 from callboard.core.limits.key_capacity import BATCH, KeyCapacity, Reservations
 from callboard.core.limits.key_spec import pack_key_spec
+from callboard.core.limits.key_turns import KeyTurns
 from callboard.core.limits.permits import ASKS, FREE, KEYLESS, PENDING, PREFETCHED, UNTOUCHED, USED, without_permit
 from callboard.core.limits.prefetch import KeyPrefetch, key_to_hand_over, spare_room
 from callboard.core.limits.serial import SerialKeys
@@ -52,13 +53,11 @@ from callboard.core.records import ADMITTED, GONE, AdmissionStep, AdmissionView,
 from callboard.core.storage.wait_lists import ADMIT_LATER
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
     from callboard.core.limits.key_spec import KeySpec
     from callboard.core.records import JobRecord, Plan, Survey
 
-ROUND_MAX: Final = 1_000
-"""Approximate maximum of jobs admitted by key per operation, which must finish well within the leader's lease."""
 _UNSERVED_MAX: Final = 20
 """Tenants' jobs that are admitted while no node serves their queue, so that the queue shows that it needs one."""
 _SLOTS_POLL_MS: Final = 250
@@ -84,7 +83,6 @@ class Admission:
         self._keyless: set[str] = set()  # unroutable ones that have given up their keys
         self.free_slots = FreeSlots()
         self._checks = HolderChecks()
-        self._had_slot: set[str] = set()  # slot lists that missed a slot because their key was full
         self._passed_on: dict[str, int] = {}  # by wait list: jobs that its last read only moved to other lists
         self.has_deferred = False
         """True if this round has deferred a tenant's list, so that another tenant may get its slots."""
@@ -93,6 +91,7 @@ class Admission:
         self.prefetch = KeyPrefetch(self.capacity, self.reservations, enabled=prefetches)
         self.serial = SerialKeys(view.tickets, is_partial=view.lacks_tickets)
         self.waiting = WaitingJobs(view, self.serial, self.prefetch)
+        self._keys = KeyTurns(self.waiting, self.capacity, self.prefetch, self.reservations, self.free_slots)
         self.serial.defer_open()
         self._has_nodes = prefetches
         self._slots: Mapping[str, int] = {}
@@ -116,7 +115,7 @@ class Admission:
                 return True
         keys = (key for key in waiting.open
                 if self.prefetch.wanted(key) or any(one.startswith(SHARE) for one in waiting.of_key[key]))
-        return bool(waiting.inactive) or any(self._room_of(key, now_ms) > 0 for key in keys)
+        return bool(waiting.inactive) or any(self._keys.room(key, now_ms) > 0 for key in keys)
 
     @property
     def queues(self) -> set[str]:
@@ -131,9 +130,9 @@ class Admission:
                 self.waiting.unblock(row.id)
         self.prefetch.unplanned = []
         self.has_deferred = False
-        self._resume_lists(now_ms)
+        self._keys.resume_lists(now_ms)
         served = [(wait_list, BATCH) for wait_list in self.waiting.inactive if self._serves(wait_list[len(RESTS):])]
-        wanted = dict(self._key_turns(now_ms))
+        wanted = dict(self._keys.next_lists(now_ms))
         # out of turn: the next jobs may be blocked by this reservation
         for wait_list in self.reservations.wait_lists.values():
             is_active = wait_list in self.waiting.lengths and wait_list not in self.waiting.deferred
@@ -147,21 +146,6 @@ class Admission:
         return [(wait_list, min(jobs + 2 * passed_on.get(wait_list, 0), BATCH))
                 for wait_list, jobs in (*served, *before_keys, *wanted.items(), *after_keys, *serial)
                 if jobs > 0]
-
-    def _resume_lists(self, now_ms: int) -> None:
-        """Resume the deferred lists whose first jobs would get a slot now. Of keys, that is one list for each slot."""
-        waiting, deferred = self.waiting, self.waiting.deferred
-        for queue in list(deferred.queues):
-            rank_limit, room = self.free_slots.rank_limit(queue), self.free_slots.room(queue)
-            while wait_list := deferred.first_before(queue, rank_limit, of_tenants=True):
-                waiting.resume(wait_list)
-            while room and (wait_list := deferred.first_before(queue, rank_limit, of_tenants=False)):
-                wait_list = waiting.least_served(wait_list, rank_limit)
-                waiting.resume(wait_list)
-                if self.capacity.room(key_of_list(wait_list) or "", now_ms) > 0:
-                    room -= 1
-                else:
-                    self._had_slot.add(wait_list)
 
     def set_aging(self, aging_s: Mapping[str, float]) -> None:
         """Record the queues' aging. A change gives the jobs of deferred lists new ranks."""
@@ -182,12 +166,12 @@ class Admission:
             for queue in shares.keys() - self._of_queue.keys() - set(self.waiting.queues_awaited):
                 del shares[queue]
                 self.free_slots.forget(queue)
-        self._had_slot = {wait_list for wait_list in self._had_slot if wait_list in self.waiting.lengths}
+        self._keys.had_slot = set(filter(self.waiting.lengths.__contains__, self._keys.had_slot))
 
     def has_room(self, now_ms: int) -> bool:
         """Return whether another round might admit more jobs by their limits and tenants."""
         return bool(self.waiting.any_due(now_ms) or self.waiting.inactive or self.reservations.wait_lists
-                    or any(self._key_turns(now_ms)) or any(map(self._tenant_room, self.waiting.queues_awaited)))
+                    or any(self._keys.next_lists(now_ms)) or any(map(self._tenant_room, self.waiting.queues_awaited)))
 
     def competes_for(self, queue: str) -> bool:
         """Return whether a slot of the queue may be due to a waiting job: its tenant's turn, or a freed key's."""
@@ -476,9 +460,9 @@ class Admission:
                         [key for key in lacks if not self.capacity.fits_rate(key, spec.cost(key), now_ms)])
             return self.waiting.move(row, wait_list, position)
         # Key and slot may never be free at once. So after missing a slot, one job takes the key and awaits the next.
-        if not has_slot and row.list_name not in self._had_slot:
+        if not has_slot and row.list_name not in self._keys.had_slot:
             return self._await_slot(row, spec, position)
-        self._had_slot.discard(row.list_name)
+        self._keys.had_slot.discard(row.list_name)
         return self._admit_job(row, PENDING if any(map(self.capacity.has_rate, spec.keys)) else FREE, position, now_ms)
 
     def _is_out_of_turn(self, row: LimitedRow, key: str, position: int) -> bool:
@@ -531,40 +515,6 @@ class Admission:
     def _serves(self, queue: str) -> bool:
         """Return whether a queue is active. Until some node reports slots, all queues count as active."""
         return not self._slots or self._slots.get(queue, 0) > 0
-
-    def _key_turns(self, now_ms: int) -> Iterator[tuple[str, int]]:
-        """Yield the next wait lists and job counts for keys with capacity.
-
-        Jobs without a tenant count as one tenant.
-        """
-        keys, jobs = list(self.waiting.open), 0
-        for at, key in enumerate(keys):
-            if jobs >= ROUND_MAX:  # the next round begins with the others
-                for served in filter(self.waiting.open.__contains__, keys[:at]):
-                    self.waiting.open[served] = self.waiting.open.pop(served)
-                return
-            wait_lists, has_costs = self.waiting.of_key[key], self.waiting.has_costs(key)
-            room = self._room_of(key, now_ms)
-            if (cost := self.waiting.next_cost(key)) > 1:
-                if self.capacity.fits(key, cost, now_ms):
-                    jobs += 1
-                    yield self.waiting.blockers[key].list_name, 1
-                elif self.capacity.fits_rate(key, cost, now_ms) and not self.reservations.any_of(key):
-                    del self.waiting.open[key]
-            elif room > 0 and (len(wait_lists) > 1 or has_costs):
-                turns = self.waiting.key_shares[key].turns(self.waiting.lengths, room)
-                jobs += turns.total()
-                yield from turns.items()
-            elif room > 0:  # many jobs at the head may belong to an inactive queue
-                jobs += min(room, BATCH, self.waiting.lengths[wait_lists[0]])
-                yield wait_lists[0], BATCH if self.waiting.inactive else room
-            elif self.capacity.rate_room(key, now_ms) > 0 and not self.prefetch.wanted(key):
-                del self.waiting.open[key]
-
-    def _room_of(self, key: str, now_ms: int) -> int:
-        """Return how many more jobs a key takes, as holders or as prefetched jobs."""
-        prefetched = 0 if self.waiting.has_costs(key) else self.prefetch.room(key, now_ms)
-        return max(0, self.capacity.room(key, now_ms)) + prefetched
 
     def _turns(self, *, after_keys: bool) -> list[tuple[str, int]]:
         """Return the next wait lists of tenants with job counts, of the queues where keys go first, or the others."""

@@ -11,7 +11,6 @@ from bisect import bisect_right
 from collections import Counter
 from itertools import groupby, islice
 from operator import attrgetter
-from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.caches import transient_cache
@@ -251,7 +250,7 @@ class PrefetchRouting:
         return have - follow
 
     def plan(self, survey: Survey, admitted: Sequence[Admitted], lacking: Mapping[str, Counter[Pool]],
-             decide: Callable[[Survey], Plan], ready: Mapping[str, Sequence[Waiter]] = MappingProxyType({})) -> Plan:
+             decide: Callable[[Survey], Plan], ready: Mapping[str, Sequence[Waiter]]) -> Plan:
         """Plan with `decide`, but send each key's prefetched jobs to the pools that lack them."""
         by_queue: dict[str, list[Admitted]] = {}
         for one in sorted(admitted, key=attrgetter("rank")):

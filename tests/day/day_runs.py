@@ -12,6 +12,8 @@ ASSIGNED_TO_DEAD_S = 5.0
 """For so long a dead node may still be assigned jobs, which then wait with its others (G7 in docs/guarantees.md)."""
 _RESULT_UNSAVED_S = 1.0
 """A job that ended so shortly before its node died may run again."""
+_RESTART_S = 0.5
+"""A lost job restarts up to so much later than the others of its node, since its start is stored first."""
 _INSTANT_S = 1e-6
 
 
@@ -81,7 +83,7 @@ def _excuse_waits(runs, died_s):
     recovered_s = min([died_s + RECOVERY_S, *restarts_s])
     assigned_until_s = min(died_s + ASSIGNED_TO_DEAD_S, recovered_s)
     for run in runs:
-        if run.due_s <= assigned_until_s <= run.start_s:
+        if run.due_s <= assigned_until_s <= run.start_s + _RESTART_S:
             run.excused_until_s = max(run.excused_until_s, recovered_s)
 
 

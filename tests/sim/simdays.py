@@ -97,8 +97,7 @@ class SimulatedDay:
         needed = {(job.number, len(job.durations_s) - 1) for job in self._plan.jobs if job.must_complete}
         last_s = max(event.at_s for event in self._plan.events)
         try:
-            world.run_until(lambda: self._now_s() > last_s and len(self._ended) >= len(needed) and self._ended >= needed,
-                            _SETTLE_S + _DEADLINE_S)
+            world.run_until(lambda: self._now_s() > last_s and self._ended >= needed, _SETTLE_S + _DEADLINE_S)
         finally:
             world.threads.close()
         return self.notes, self._now_s()

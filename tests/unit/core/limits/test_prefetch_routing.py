@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from callboard.core.leader import assignment
 from callboard.core.limits.prefetch import Admitted, PrefetchRouting
-from callboard.core.records import NodeInfo, PoolReport, PoolView, QueueShare, SessionId, SessionView, Survey
+from callboard.core.records import NodeInfo, PoolReport, PoolView, QueueShare, SessionId, SessionView, Survey, Waiter
 
 
 def node(number, held=0, slots=10, queue="q", **more):
@@ -12,12 +12,12 @@ def node(number, held=0, slots=10, queue="q", **more):
     return SessionView(SessionId(number), NodeInfo(f"n{number}", f"boot{number}"), 0, 5.0, (pool,), **more)
 
 
-def planned(where, nodes, jobs, holders=(), prefetched=(), older=0):
+def planned(where, nodes, jobs, holders=(), prefetched=(), older=0, ready=None):
     """The session of each ready job, in their order. Of `jobs`, capitals are prefetched."""
     admitted = [Admitted(name, "q", place, "k" if name.isupper() else None) for place, name in enumerate(jobs)]
     plan = where.plan(Survey(tuple(nodes), {"q": older + len(jobs)}), admitted,
                       {"k": where.lacking(holders, prefetched)},
-                      lambda survey: assignment.plan(survey, assignment.Credits(), max_batch=100)[0])
+                      lambda survey: assignment.plan(survey, assignment.Credits(), max_batch=100)[0], ready or {})
     return [one.session for one in plan.assignments for _ in range(one.jobs)]
 
 
@@ -29,6 +29,12 @@ def held_on_the_first():
 
 def test_prefetched_jobs_go_to_key_holders_and_others_to_the_emptiest_pool():
     assert planned(held_on_the_first(), [node(1, held=3), node(2)], "AxB", "abc", older=1) == [2, 1, 2, 1]
+
+
+def test_prefetched_jobs_that_rank_before_a_backlog_go_to_key_holders():
+    later = {"q": [Waiter("plain", "q", 50, 50, None)]}
+    nodes = [node(1, held=98), node(2, held=97)]
+    assert planned(held_on_the_first(), nodes, "AB", "abc", older=30, ready=later) == [1, 1, 2, 2, 2]
 
 
 def test_key_holder_gets_one_prefetched_job():

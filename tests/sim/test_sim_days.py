@@ -1,0 +1,26 @@
+"""A job that can start does start: the days of `make day` on simulated nodes, judged by the same oracle.
+
+`SIM_DAY_SEEDS=10` plays more seeds.
+"""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+from day_kinds import DAYS, plan_of
+from day_oracle import judge
+from day_runs import runs_of
+from simdays import SimulatedDay, can_play
+
+SEEDS = range(1, 1 + int(os.environ.get("SIM_DAY_SEEDS", "1")))
+QUICK = {"grow", "shrink", "shared", "undeployed"}
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("name", [pytest.param(name, marks=[] if name in QUICK else [pytest.mark.slow])
+                                  for name in DAYS if can_play(plan_of(name, 1))])
+def test_a_day_has_no_finding(name, seed, monkeypatch):
+    plan = plan_of(name, seed)
+    notes, end_s = SimulatedDay(plan, seed, monkeypatch).play()
+    assert judge(plan, runs_of(plan, notes), end_s) == []
