@@ -51,6 +51,7 @@ class OutlierDetector:
         self.queues: frozenset[str] = frozenset()
         self._trial_s: dict[PoolId, float] = {}
         self._trials = 0
+        self._skipped: set[outliers.SuspectId] = set()
         self._retries: dict[int, retry_placement.FailedRun] = {}
         self._placed: set[Token] = set()
         self._retry_s: dict[str, float] = {}
@@ -73,6 +74,7 @@ class OutlierDetector:
         self._suspects = outliers.judge(self._suspects, self._reports, sessions, now_s, {
             ((SessionId(one.session), one.pool), one.name) for one in listed if is_inherited and one.ejected})
         self._hold(sessions, nodes, now_s)
+        self._log_skipped(nodes)
         self._retries = retry_placement.pending(self._reports, now_s)
         self._placed &= {one.retry.token for one in self._retries.values()}
         self._find_due(now_s)
@@ -108,6 +110,15 @@ class OutlierDetector:
         for key, one in before.items():
             if key not in self.held and key in pools:
                 self._parts.emit(DISPATCHER, "dispatcher.node_restored", of_node=one.node, pool=one.pool)
+
+    def _log_skipped(self, nodes: dict[SessionId, str]) -> None:
+        """Warn once for each streak whose pool would be ejected, if its queues could spare its slots."""
+        self._skipped &= self._suspects.keys()
+        for (key, name), suspect in self._suspects.items():
+            if suspect.is_ejected and key not in self.held and (key, name) not in self._skipped:
+                self._skipped.add((key, name))
+                self._parts.emit(DISPATCHER, "dispatcher.ejection_skipped", of_node=nodes[key[0]], pool=key[1],
+                                 name=name, failures=suspect.runs.streak, error_kind=suspect.runs.error)
 
     def _find_due(self, now_s: float) -> None:
         """Record from when each queue has a retry to place."""
@@ -158,7 +169,7 @@ class OutlierDetector:
     def _trial(self, key: PoolId, queue: str, job_id: str, now_s: float) -> tuple[Assignment, ...]:
         job, name = self._parts.store.job(job_id), self.held[key].name
         self._trial_s[key] = now_s + outliers.TRIAL_S[0]
-        if job is None or not outliers.may_be_trial(job):
+        if job is None or not outliers.may_be_trial(job, is_retry=digest(job_id) in self._retries):
             return ()
         if job.name == name or self._reports[key].is_failing:  # else the search for a job of that type goes on
             self._trial_s[key] = now_s + self._suspects[key, name].pause_s

@@ -6,13 +6,14 @@ from typing import TYPE_CHECKING
 
 from callboard.actors.framework.base import Actor, Component
 from callboard.core.errors import QueueError
-from callboard.core.execution.run_reports import RunLog
+from callboard.core.execution.run_reports import RunLog, as_attempts
 from callboard.core.storage.payload_keys import sealing_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.actors.pool.worker_pool import WorkerPool
+    from callboard.core.execution.runs import RunEnd
     from callboard.core.kv.values import Change
     from callboard.core.records import Completed, Outcome
 
@@ -27,13 +28,18 @@ class RunReporter(Component):
         self._log = RunLog(names_errors=sealing_of(self.parts.store) is None)  # reports are not encrypted
         self._waits = self._is_lost = False
 
-    def ended(self, outcomes: Sequence[Outcome | Completed]) -> None:
+    def ended(self, outcomes: Sequence[Outcome | Completed], ends: Sequence[RunEnd]) -> None:
         """Count runs. A failure is reported before its outcome, so that the leader knows of it before the retry."""
         if self.parts.config.detects_outliers:
             log, now_s = self._log, self.now()
-            log.add(outcomes, self._pool.held.get, now_s)
+            log.add(as_attempts(outcomes, ends), self._pool.held.get, now_s)
             if log.is_urgent(now_s):
                 self._send()
+
+    @property
+    def keeps_failing(self) -> bool:
+        """See `RunLog`."""
+        return self._log.keeps_failing
 
     def poll(self) -> None:
         """Report if that is due."""

@@ -83,6 +83,7 @@ class PoolCapacity(Component):
         self.slots = pool.config.slots
         self._reported: PoolReport | None = None
         self.supply = Supply()
+        self.keeps_failing = False
         self.ended = 0  # runs, so not the jobs that were released
         self._ready = pool.config.slots
         self._is_checking = False
@@ -168,7 +169,9 @@ class PoolCapacity(Component):
 
     def report(self, *, force: bool = False) -> None:
         """Report to the leader if the slots have changed, the capacity by over a quarter, or prefetching stops."""
-        pool, limit = self._pool, self.supply.limit
+        pool = self._pool
+        # Failed runs are short. By their durations, a broken pool would prefetch the whole backlog.
+        limit = 0 if self.keeps_failing else self.supply.limit
         if force:
             self._ready = pool.executor.readiness().ready
             self._check_if_full(pool.busy())

@@ -451,6 +451,11 @@ class JobSteps(RunState):
             return self.execution.stopped
         return unwrapped(error)
 
+    @property
+    def retried_error(self) -> Exception | None:
+        """The last error of a step that has failed in this run, and still waits for its next attempt."""
+        return next((error for name, error in reversed(self.retried_errors) if not self.history.knows(name)), None)
+
     def sleep_left_s(self) -> float | None:
         """Return how long the job sleeps from now on, or None if its run does not end as a sleep."""
         return self.sleeping.left_s() if self.sleeping and not (self.misuse or self.undone) else None

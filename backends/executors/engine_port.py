@@ -36,6 +36,8 @@ class DurableRun(Protocol):
     @property
     def replayed_failures(self) -> list[str]: ...
     @property
+    def retried_error(self) -> Exception | None: ...
+    @property
     def writes_at_completion(self) -> bool: ...
     @property
     def has_stopped_work(self) -> bool: ...
@@ -85,6 +87,8 @@ class Execution:
     stopped: Exception | None = None
     extra_s = 0.0
     known_leftovers: Leftovers | None = None
+    sent_retry: tuple[BaseException, float] | None = None
+    """The error and the delay of a retry that the job has pushed as a new job, as a Celery task does."""
 
     @property
     def executor(self) -> str:

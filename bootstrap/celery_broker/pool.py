@@ -9,6 +9,7 @@ import threading
 import time
 from contextlib import suppress
 from dataclasses import field
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
@@ -19,6 +20,7 @@ from celery.utils.imports import qualname, symbol_by_name
 from celery.utils.log import get_logger
 from kombu.serialization import prepare_accept_content
 
+from callboard.backends.executors.engine_port import run_parts
 from callboard.backends.executors.runs.time_limit import raising
 from callboard.backends.system import NS, boot_ns
 from callboard.celery_broker import internals
@@ -178,6 +180,7 @@ class Delivery:
                 raise Discard from None
             request.on_timeout(soft=False, timeout=context.timeout_s)
             raise exceptions.TimeLimitExceeded(context.timeout_s).with_traceback(stop.__traceback__) from None
+        run_parts(context).run.sent_retry = self._sent_retry()
         return self._outcome()
 
     def apply_async(self, trace: Any, args: Any, *, accept_callback: Any, timeout_callback: Any, callback: Any,
@@ -220,6 +223,15 @@ class Delivery:
         if requeue:
             self._requeued_id = self._job.send_again(self._message.redelivered())
 
+    def _sent_retry(self) -> tuple[BaseException, float] | None:
+        """Return the error and the delay, if the task has failed and was sent again. Its job completes then."""
+        error: Any = self._error  # Celery's classes have no types
+        if isinstance(self._error, exceptions.Retry):
+            return error.exc or error, _delay_s(error.when)
+        if error is not None and self._requeued_id:
+            return error, 0.0
+        return None
+
     def _outcome(self) -> str | None:
         error = self._error
         if error is None:
@@ -231,6 +243,13 @@ class Delivery:
         if type(error).__name__ in (*_TIMED_OUT, *_LOST):  # such as requests.Timeout, which `failed` would mistake
             raise type(qualname(error), (Exception,), {})(str(error)) from error
         raise error
+
+
+def _delay_s(when: datetime | float | None) -> float:
+    """Return the seconds until a retry's `eta` or the end of its `countdown`."""
+    if isinstance(when, datetime):
+        return max(0.0, (when if when.tzinfo else when.replace(tzinfo=UTC)).timestamp() - time.time())
+    return max(0.0, float(when or 0))
 
 
 def define_job(name: str, task: Any, options: TaskOptions) -> None:

@@ -6,18 +6,22 @@ Runs are ordered by their tokens, which the store issues in rising order. So rep
 from __future__ import annotations
 
 import math
+import re
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from zlib import crc32
 
+from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import decode, encode
-from callboard.core.error_record import read_error
+from callboard.core.error_record import encode_error, read_error
 from callboard.core.errors import CodecError
+from callboard.core.execution.runs import EndKind
 from callboard.core.kv.values import Change, Put
 from callboard.core.records import Completed, Outcome, OutcomeKind, SessionId, Step, Token
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence
 
+    from callboard.core.execution.runs import RunEnd
     from callboard.core.kv.values import KvEntry
     from callboard.core.records import TakenJob
 
@@ -42,6 +46,8 @@ _SAMPLE: Final = 4
 _COMPLETED: Final = OutcomeKind.COMPLETED
 _HANDLE: Final = Step.HANDLE
 _FAILURES: Final = frozenset({OutcomeKind.RETRY, OutcomeKind.FAILED, OutcomeKind.LOST})
+_CELERY_RETRY: Final = re.compile(r"\+[0-9a-f]{16}\Z")
+"""What the job of a Celery retry adds to the id of its task's first job."""
 
 PoolId = tuple[SessionId, str]
 
@@ -94,7 +100,7 @@ class RunReport(NamedTuple):
 
     Attributes:
         running: The job types that it runs now.
-        is_failing: Its last run, of whatever type, has failed.
+        is_failing: Its last run, of whatever type, has failed. That paces trials and retries, and is no evidence.
     """
 
     types: Mapping[str, TypeRuns]
@@ -104,8 +110,30 @@ class RunReport(NamedTuple):
 
 
 def digest(job_id: str) -> int:
-    """Return the checksum by which reports name a job, since an erasure would have to find an id."""
-    return crc32(job_id.encode(errors="replace"))
+    """Return the checksum by which reports name a job, since an erasure would have to find an id.
+
+    All jobs of one Celery task have the same.
+    """
+    return crc32(_CELERY_RETRY.sub("", job_id).encode(errors="replace"))
+
+
+def as_attempts(outcomes: Sequence[Outcome | Completed], ends: Sequence[RunEnd]) -> Sequence[Outcome | Completed]:
+    """Return the outcomes with each failed attempt as a retry, even if the store gets a sleep or a completion.
+
+    A job sleeps until its step's next attempt. The job of a Celery task completes once it has sent its retry.
+    """
+    retries = {end.token: (end.retry_after_s or end.snooze_s or 0.0, end.error) for end in ends
+               if end.error is not None and end.kind in {EndKind.COMPLETED, EndKind.ASLEEP}}
+    if not retries:
+        return outcomes
+
+    def as_attempt(outcome: Outcome | Completed) -> Outcome | Completed:
+        if outcome.held.token not in retries:
+            return outcome
+        delay_s, error = retries[outcome.held.token]
+        return Outcome(outcome.held, OutcomeKind.RETRY, min(delay_s, DELAY_MAX_S), encode_error(error))
+
+    return [as_attempt(outcome) for outcome in outcomes]
 
 
 class RunLog:
@@ -116,6 +144,7 @@ class RunLog:
         self._names_errors = names_errors
         self._types: dict[str, TypeRuns] = {}
         self._failed_s: dict[str, float] = {}
+        self._failed_in_first_run: set[str] = set()
         self._retries: dict[int, Retry] = {}
         self._running: Collection[str] = frozenset()
         self._is_failing = self._has_changed = self._is_urgent = False
@@ -125,10 +154,12 @@ class RunLog:
             now_s: float) -> None:
         """Count the outcomes of runs. Of completions, the last few do, unless any might end a streak."""
         for other in [end for end in outcomes if type(end) is Outcome and end.kind is not _COMPLETED]:
-            if other.kind in _FAILURES and (job := job_of(other.held.token)) is not None and job.step is _HANDLE:
+            if (job := job_of(other.held.token)) is None or job.step is not _HANDLE:
+                continue
+            if other.kind in _FAILURES:
                 self._failed(job, other, now_s)
-            elif other.kind is OutcomeKind.ASLEEP and self._is_failing:
-                self._is_failing, self._is_urgent = False, True
+            elif other.kind is OutcomeKind.ASLEEP:
+                self._slept(job)
         last: dict[str, TakenJob] = {}
         counts: dict[str, int] = {}
         for end in outcomes if self._failed_s else outcomes[-_SAMPLE:]:
@@ -138,12 +169,22 @@ class RunLog:
         for name, job in last.items():
             self._completed(job, counts[name])
 
+    def _slept(self, job: TakenJob) -> None:
+        """Count a run that has reached its next wait as completed, since such a job may not end for months.
+
+        If only later runs fail here, a first run has not come as far as the code that fails, and proves nothing.
+        """
+        fails_later = job.name in self._failed_s and job.name not in self._failed_in_first_run
+        if not (job.first_run and fails_later):
+            self._completed(job, 1)
+
     def _completed(self, job: TakenJob, jobs: int) -> None:
         runs = self._types.pop(job.name, TypeRuns()).after_completion(job.token, jobs)
         self._keep(job.name, runs)
         if not runs.streak:
             self._is_urgent |= self._failed_s.pop(job.name, None) is not None or self._is_failing
             self._is_failing = False
+            self._failed_in_first_run.discard(job.name)
 
     def _failed(self, job: TakenJob, end: Outcome, now_s: float) -> None:
         key = digest(job.id)
@@ -151,6 +192,8 @@ class RunLog:
         is_repeat = self._retries.pop(key, None) is not None
         self._keep(job.name, self._types.pop(job.name, TypeRuns()).after_failure(job.token, error, is_repeat=is_repeat))
         self._failed_s[job.name] = now_s
+        if job.first_run:
+            self._failed_in_first_run.add(job.name)
         self._is_failing = self._is_urgent = True
         if end.kind is not OutcomeKind.FAILED:
             self._retries[key] = Retry(key, job.queue, job.token, now_s + end.delay_s)
@@ -166,6 +209,7 @@ class RunLog:
     def _forget(self, name: str) -> None:
         del self._types[name]
         self._failed_s.pop(name, None)
+        self._failed_in_first_run.discard(name)
 
     def tick(self, running: Collection[str], now_s: float) -> bool:
         """Record the job types that run now, and drop old streaks. Return whether a report is due."""
@@ -175,6 +219,11 @@ class RunLog:
             self._forget(name)
             self._is_urgent = True
         return self.is_urgent(now_s) or (self._has_changed and now_s >= self._reported_s + INTERVAL_S)
+
+    @property
+    def keeps_failing(self) -> bool:
+        """True if the pool's last run has failed, and so has the one of that type before it."""
+        return self._is_failing and next(reversed(self._types.values()), TypeRuns()).streak > 1
 
     def is_urgent(self, now_s: float) -> bool:
         """Return whether the leader should learn at once of a failure or a recovery."""

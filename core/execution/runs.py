@@ -34,9 +34,11 @@ class RunEnd(NamedTuple):
     """The end of one execution.
 
     Attributes:
-        error: The error, for RAISED, TIMED_OUT, CHILD_DIED, NEIGHBOUR_DIED and UNKNOWN_JOB.
+        error: The error, for RAISED, TIMED_OUT, CHILD_DIED, NEIGHBOUR_DIED and UNKNOWN_JOB. For ASLEEP and COMPLETED,
+            that of a failed attempt whose retry the job has stored itself: a step's or a Celery task's.
         permanent: For RAISED, a retry can't help.
-        retry_after_s: For RAISED and TIMED_OUT, the delay from RetryLater or the job's `retry_after` method.
+        retry_after_s: For RAISED and TIMED_OUT, the delay from RetryLater or the job's `retry_after` method. For
+            COMPLETED with an error, that of the Celery retry.
         snooze_s: For RAISED, the delay of a Snooze, which charges nothing. For ASLEEP, the longest time to sleep.
         duration_s: The run time.
         result: For COMPLETED, the return value as `result.py` encodes it; None if it is None or is not stored. For

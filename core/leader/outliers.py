@@ -6,23 +6,26 @@ jobs. It is ejected once a peer's completion and its own failure have alternated
 
 | state | ends |
 |---|---|
-| probation | at any completion in the pool; after `PROBATION_S` if no peer runs that type |
-| ejected | at a completion of that type in the pool |
-| both | when the peers fail too, the streak has expired, or too few other pools are left |
+| both | at a completion of that type in the pool; when the peers fail too, or the streak has expired |
+| probation | also after `PROBATION_S` without new evidence, once no peer runs that type |
+
+Only runs of the type that fails are evidence, for the pool and against it. A held pool gets no other jobs either, so
+the slots that may be held are capped.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from dataclasses import replace
+from fractions import Fraction
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.execution.run_reports import PoolId
+from callboard.core.execution.run_reports import PoolId, TypeRuns
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.execution.run_reports import RunReport, TypeRuns
+    from callboard.core.execution.run_reports import RunReport
     from callboard.core.records import JobRecord, PoolView, SessionView, Survey, Token
 
 STREAK_MIN: Final = 5
@@ -36,6 +39,8 @@ _CHANCE_MAX: Final = 1e-5
 _SHARE_MAX: Final = 0.5
 _PEER_STREAK: Final = 3
 _ATTEMPTS: Final = 3
+_SLOTS_KEPT: Final = Fraction(1, 3)
+"""The share of a queue's slots that always stays: what is left when two of three equal nodes are ejected."""
 
 SuspectId = tuple[PoolId, str]
 """A pool and a job type."""
@@ -45,6 +50,8 @@ class Suspect(NamedTuple):
     """The leader's evidence on one streak.
 
     Attributes:
+        since_s: The time at which the leader first saw the streak.
+        failed_s: The time at which it saw the last failure.
         mark: The latest run in the alternation of the pool's failures and its peers' completions.
         peer_completed: That run is a peer's.
         strikes: The number of times that the pool has failed after a peer's completion.
@@ -53,6 +60,7 @@ class Suspect(NamedTuple):
 
     runs: TypeRuns
     since_s: float
+    failed_s: float
     mark: Token
     peer_completed: bool = False
     strikes: int = 0
@@ -79,7 +87,8 @@ def queues_of(pool: PoolView) -> list[str]:
 def judge(before: Mapping[SuspectId, Suspect], reports: Mapping[PoolId, RunReport], sessions: Iterable[SessionView],
           now_s: float, inherited: Collection[SuspectId] = ()) -> dict[SuspectId, Suspect]:
     """Return the evidence on all current streaks. `inherited` has those that the previous leader had ejected."""
-    queues = {key: set(queues_of(pool)) for key, pool in open_pools(sessions).items()}
+    pools = open_pools(sessions)
+    queues = {key: set(queues_of(pool)) for key, pool in pools.items()}
     found: dict[SuspectId, Suspect] = {}
     for key, report in reports.items():
         streaks = [(name, runs) for name, runs in report.types.items() if runs.streak >= STREAK_MIN]
@@ -90,25 +99,27 @@ def judge(before: Mapping[SuspectId, Suspect], reports: Mapping[PoolId, RunRepor
         for name, runs in streaks:
             suspect = before.get((key, name))
             if suspect is None or suspect.runs.first_failed != runs.first_failed:
-                suspect = Suspect(runs, now_s, runs.first_failed, strikes=STRIKES if (key, name) in inherited else 0)
-            found[key, name] = _weigh(suspect, name, report, peers, now_s)
-    return _capped(found, queues)
+                strikes = STRIKES if (key, name) in inherited else 0
+                suspect = Suspect(runs, now_s, now_s, runs.first_failed, strikes=strikes)
+            found[key, name] = _weigh(suspect, name, runs, peers, now_s)
+    return _capped(found, pools, held_pools(before))
 
 
-def _weigh(suspect: Suspect, name: str, own: RunReport, peers: Sequence[RunReport], now_s: float) -> Suspect:
-    runs = own.types[name]
+def _weigh(suspect: Suspect, name: str, runs: TypeRuns, peers: Sequence[RunReport], now_s: float) -> Suspect:
     others = [peer.types[name] for peer in peers if name in peer.types]
     healthy = [one for one in others if one.last_completed > runs.first_failed and one.streak < _PEER_STREAK]
     failing = sum(one.last_failed > runs.first_failed or one.streak >= STREAK_MIN for one in others)
-    running = sum(name in peer.running and not peer.is_failing for peer in peers)
+    running = sum(name in peer.running and not peer.types.get(name, TypeRuns()).streak for peer in peers)
     is_shared = not healthy and 0 < failing >= running
     if is_shared or (not suspect.is_ejected and _is_chance(runs, others)):
-        return Suspect(runs, suspect.since_s, runs.last_failed)
-    if suspect.is_held and runs.last_failed > suspect.runs.last_failed:
-        suspect = suspect._replace(pause_s=min(2 * suspect.pause_s, TRIAL_S[1]))
+        return Suspect(runs, suspect.since_s, suspect.failed_s, runs.last_failed)
+    if runs.last_failed > suspect.runs.last_failed:
+        pause_s = min(2 * suspect.pause_s, TRIAL_S[1]) if suspect.is_held else suspect.pause_s
+        suspect = suspect._replace(failed_s=now_s, pause_s=pause_s)
     suspect = _alternated(suspect._replace(runs=runs), [one.last_completed for one in healthy if not one.streak])
-    is_open = bool(healthy or running) or now_s < suspect.since_s + PROBATION_S
-    return suspect._replace(is_held=suspect.is_ejected or (own.is_failing and is_open))
+    # A further failure is evidence against the pool only if a peer has shown that the job can complete.
+    evidence_s = suspect.failed_s if healthy else suspect.since_s
+    return suspect._replace(is_held=suspect.is_ejected or running > 0 or now_s < evidence_s + PROBATION_S)
 
 
 def _is_chance(runs: TypeRuns, others: Sequence[TypeRuns]) -> bool:
@@ -131,19 +142,32 @@ def _alternated(suspect: Suspect, completions: Sequence[Token]) -> Suspect:
     return suspect
 
 
-def _capped(found: dict[SuspectId, Suspect], queues: Mapping[PoolId, set[str]]) -> dict[SuspectId, Suspect]:
-    """Release the newest suspects beyond half of a queue's pools, rounded up, and any pool without a peer."""
-    serving = Counter(queue for served in queues.values() for queue in served)
+def _capped(found: dict[SuspectId, Suspect], pools: Mapping[PoolId, PoolView],
+            held_before: Collection[PoolId]) -> dict[SuspectId, Suspect]:
+    """Release the newest suspects whose slots a queue can't spare, and any pool without a peer.
+
+    A pool is held only while less than half of the queue's slots are, and if `_SLOTS_KEPT` of them then remain.
+    """
+    def precedence(suspect_id: SuspectId) -> tuple[bool, bool, float, SuspectId]:
+        suspect = found[suspect_id]
+        return not suspect.is_ejected, suspect_id[0] not in held_before, suspect.since_s, suspect_id
+
+    total = Counter[str]()
+    for pool in pools.values():
+        total.update(dict.fromkeys(queues_of(pool), pool.report.slots))
     taken, held = Counter[str](), set[PoolId]()
-    for (key, name), one in sorted(found.items(), key=lambda item: (not item[1].is_ejected, item[1].since_s, item[0])):
-        if not one.is_held or key in held:
+    for key, name in sorted(found, key=precedence):
+        suspect = found[key, name]
+        if not suspect.is_held or key in held:
             continue
-        shared = [queue for queue in queues[key] if serving[queue] > 1]
-        if shared and all(2 * taken[queue] < serving[queue] for queue in shared):
+        slots = pools[key].report.slots
+        shared = [queue for queue in queues_of(pools[key]) if total[queue] > slots]
+        if shared and all(2 * taken[queue] < total[queue]
+                          and total[queue] - taken[queue] - slots >= _SLOTS_KEPT * total[queue] for queue in shared):
             held.add(key)
-            taken.update(shared)
+            taken.update(dict.fromkeys(shared, slots))
         else:
-            found[key, name] = one._replace(is_held=False)
+            found[key, name] = suspect._replace(is_held=False)
     return found
 
 
@@ -169,6 +193,12 @@ def without(survey: Survey, held: Collection[PoolId]) -> Survey:
                                   for pool in view.pools)) for view in survey.sessions))
 
 
-def may_be_trial(job: JobRecord) -> bool:
-    """Return whether a job may be risked: any but the last retry. A queue without retries needs trials too."""
-    return not job.attempts or job.attempts + 1 < (job.max_attempts or _ATTEMPTS)
+def may_be_trial(job: JobRecord, *, is_retry: bool = False) -> bool:
+    """Return whether a job may be risked: any but the last retry. A queue without retries needs trials too.
+
+    `is_retry` says that a pool has reported its failure. If the job's record shows no attempt all the same, the retry
+    is a step's or Celery's, and may be the last.
+    """
+    if not job.attempts:
+        return not is_retry
+    return job.attempts + 1 < (job.max_attempts or _ATTEMPTS)

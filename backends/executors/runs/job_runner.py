@@ -445,9 +445,23 @@ class Run(Execution):
     def ending(self) -> Ending | bytes | None:
         """Return the outcome of a successful run: the bare result, unless that could overtake its messages."""
         state = None if (steps := self.steps()) is None else steps.deferred_state()
+        if self.sent_retry is not None:
+            error, delay_s = self.sent_retry
+            return Ending(EndKind.COMPLETED, _kind_of(error), retry_after_s=delay_s, result=self.result, state=state)
         if state or self.reported or (self.has_logged and self.result is not None):
             return Ending(EndKind.COMPLETED, result=self.result, state=state)
         return self.result
+
+    def with_step_error(self, ending: Ending) -> Ending:
+        """Add to a sleep the error of the step whose next attempt it waits for."""
+        if ending.kind is not EndKind.ASLEEP or (steps := self.steps()) is None or steps.retried_error is None:
+            return ending
+        return ending._replace(error=_kind_of(steps.retried_error))
+
+
+def _kind_of(error: BaseException) -> ErrorRecord:
+    """Return only an error's type, which is all that outlier detection reports."""
+    return error_record(type(error).__name__, "")
 
 
 @functools.cache

@@ -287,7 +287,9 @@ class WorkerProcess:
             run.has_logged = True
         if ending is not None and ending.error is not None and ending.snooze_s is None:
             self.channel.log_event("job.usage", run.token, {"of_job": run.context.job_id})  # for its pid
-        return run.ending() if ending is None else with_timeout_message(ending, run.batch.timeout_s)
+        if ending is None:
+            return run.ending()
+        return run.with_step_error(with_timeout_message(ending, run.batch.timeout_s))
 
     def retire_if_needed(self, run: Run) -> None:
         """Have this process replaced if a stop of the run, or of one of its steps, has left or killed something."""

@@ -231,3 +231,26 @@ def test_an_unknown_scheduler_stops_the_start(shop):
     done = shop.python("-m", "callboard", "node", "--celery", "broker_app", "--beat", "--beat-scheduler", "no.such:One")
     assert done.returncode == 2
     assert "no.such:One" in done.stderr
+
+
+def test_a_node_whose_tasks_keep_retrying_is_ejected(shop):
+    shop.append("""
+@app.task(autoretry_for=(OSError,), default_retry_delay=1)
+def convert():
+    import os
+    if os.environ["IMAGE"] == "old":
+        raise FileNotFoundError("ffmpeg")
+""")
+    shop.env["IMAGE"] = "old"
+    with shop.worker("--node-id", "old") as leader:
+        leader.wait_event("dispatcher.term_begun", WAIT_S)
+        shop.env["IMAGE"] = "new"
+        with shop.worker("--node-id", "new"):
+            task_ids = []
+
+            def ejected():
+                task_ids.append(shop("convert.delay()"))
+                return [(one.node, one.error) for one in shop.client.status().outliers if one.ejected]
+
+            assert eventually(ejected, WAIT_S, "it is ejected") == [("old", "FileNotFoundError")]
+            assert set(map(shop.outcome, task_ids)) == {None}

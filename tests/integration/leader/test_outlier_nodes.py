@@ -20,6 +20,18 @@ import os, callboard
 def thumb():
     if os.path.exists(os.environ.get("BROKEN", "")):
         raise OSError("Read-only file system")
+
+@callboard.step(max_attempts=2, retry_after=2)
+def resize():
+    thumb()
+
+@callboard.job(name="album")
+def album():
+    callboard.current_job().step("resize", resize)
+
+@callboard.job(name="async_album")
+async def async_album():
+    await callboard.current_job().astep("resize", resize)
 """
 PATIENT = "--lease-ttl", "60", "--session-ttl", "60"
 
@@ -81,6 +93,19 @@ def test_a_retry_runs_on_the_other_node(tmp_path, options):
             job_id = queue.push(thumb.bind(), retry_after=1, max_attempts=2, **options)
             queue.result(job_id, timeout=30)
             retried += queue.store.job(job_id).attempts - 1
+
+
+@pytest.mark.parametrize("name", ["album", "async_album"])
+def test_a_step_s_retries_count_and_run_on_the_other_node(tmp_path, name):
+    with cluster(tmp_path) as (place, _, queue):
+        job, ids = callboard.job(lambda: None, name=name).bind(), []
+
+        def ejected():
+            ids.append(queue.push(job))
+            return [(one.node, one.error) for one in place.client.status().outliers if one.ejected]
+
+        assert eventually(ejected, 60.0, "it is ejected") == [("sick", "OSError")]
+        assert queue.results(ids, timeout=60) == [None] * len(ids)
 
 
 def test_the_setting_turns_it_off(tmp_path):

@@ -8,33 +8,43 @@ from types import SimpleNamespace
 import pytest
 from assignmentkit import session
 
+from callboard.core.celery_broker.names import digest
 from callboard.core.codec import encode
 from callboard.core.error_record import encode_error
 from callboard.core.errors import CodecError
-from callboard.core.execution.run_reports import EVIDENCE_S, RunLog, report_in
+from callboard.core.execution.run_reports import EVIDENCE_S, RunLog, as_attempts, report_in
+from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.kv.values import KvEntry
 from callboard.core.leader import outliers
 from callboard.core.records import ErrorRecord, Held, Outcome, OutcomeKind, Step, Survey, Token
 
-ERROR = encode_error(ErrorRecord("OSError", "read-only"))
+ERROR = ErrorRecord("OSError", "read-only")
+ENDS = {
+    ".": (OutcomeKind.COMPLETED, EndKind.COMPLETED, None),
+    "z": (OutcomeKind.ASLEEP, EndKind.ASLEEP, None),
+    "x": (OutcomeKind.RETRY, EndKind.RAISED, ERROR),
+    "s": (OutcomeKind.ASLEEP, EndKind.ASLEEP, ERROR),  # a step's retry
+    "c": (OutcomeKind.COMPLETED, EndKind.COMPLETED, ERROR),  # a Celery retry
+}
 
 
 class Fleet:
-    def __init__(self, nodes=3, **options):
-        self.sessions = [session(n, ({"a": 1}, 2, 2, 0)) for n in range(1, nodes + 1)]
+    def __init__(self, slots=(2, 2, 2), **options):
+        self.sessions = [session(n, ({"a": 1}, count, count, 0)) for n, count in enumerate(slots, 1)]
         self.logs = {(view.session, "a"): RunLog(**options) for view in self.sessions}
         self.suspects, self.seq, self.now_s, self.states = {}, 0, 0.0, set()
 
-    def run(self, runs, name="thumb", job_id=None):
-        """Run `1x 2.`: a failure on node 1, then a completion on node 2. Return the verdict."""
+    def run(self, runs, name="thumb", job_id=None, *, first_run=True):
+        """Run `1x 2.`: a failure on node 1, then a completion on node 2; see `ENDS`. Return the verdict."""
         for word in runs.split():
             for end in word[1:]:
                 self.seq += 1
                 job = SimpleNamespace(id=job_id or str(self.seq), name=name, queue="a", step=Step.HANDLE,
-                                      token=Token(1, self.seq))
-                kind = OutcomeKind.RETRY if end == "x" else OutcomeKind.COMPLETED
-                self.logs[int(word[0]), "a"].add([Outcome(Held(0, job.id, job.token), kind, error=ERROR)],
-                                                 {job.token: job}.get, self.now_s)
+                                      token=Token(1, self.seq), first_run=first_run)
+                kind, end_kind, error = ENDS[end]
+                outcome = Outcome(Held(0, job.id, job.token), kind, error=encode_error(ERROR))
+                attempts = as_attempts([outcome], [RunEnd(job.token, end_kind, error)])
+                self.logs[int(word[0]), "a"].add(attempts, {job.token: job}.get, self.now_s)
             self.judge()
         return self.judge()
 
@@ -56,6 +66,10 @@ BROKEN = "1xxxxx 2. 1x 2. 1x"
     ("1xxxxx", {1: "probation"}),
     ("1xxxxx 2. 1x", {1: "probation"}),
     (BROKEN, {1: "ejected"}),
+    (BROKEN.replace("x", "s"), {1: "ejected"}),
+    (BROKEN.replace("x", "c"), {1: "ejected"}),
+    (BROKEN.replace(".", "z"), {1: "ejected"}),
+    (f"{BROKEN} 1z", {}),
     (f"{BROKEN} 2x", {1: "ejected"}),
     (f"{BROKEN} 1.", {}),
     (f"{BROKEN} 2xxx 3xxx", {}),
@@ -85,10 +99,53 @@ def test_a_type_that_fails_at_random_ejects_nobody(share):
     assert "ejected" not in fleet.states
 
 
-def test_another_type_s_completion_ends_a_probation_but_no_ejection():
+def test_the_retries_of_one_celery_task_are_no_streak():
+    fleet = Fleet()
+    fleet.run("1c", job_id="task")
+    for retry in range(8):
+        assert fleet.run("1c", job_id=f"task+{digest(str(retry))}") == {}
+
+
+def test_a_first_run_that_sleeps_does_not_excuse_failures_after_the_sleep():
+    fleet = Fleet()
+    for _ in range(5):
+        fleet.run("1z")
+        fleet.run("1x", first_run=False)
+    assert fleet.run("1z") == {1: "probation"}
+    assert fleet.run("1z", first_run=False) == {}
+
+
+def test_a_peer_that_completes_only_other_jobs_shares_the_failure():
+    fleet = Fleet()
+    for node in (2, 3):
+        fleet.logs[node, "a"].tick({"thumb"}, 0.0)
+    fleet.run("1xxxxx 2x")
+    assert fleet.run("2.", "mail") == {}
+
+
+def test_a_probation_ends_without_new_evidence_and_returns_with_it():
+    fleet = Fleet()
+    fleet.run("1xxxxx 2.")
+    fleet.now_s += outliers.PROBATION_S
+    assert fleet.judge() == {}
+    assert fleet.run("1x") == {1: "probation"}
+
+
+@pytest.mark.parametrize(("slots", "ejected"), [
+    ((32, 2), []), ((2, 32), [1]), ((8, 4), [1]), ((9, 4), []), ((16, 16, 2), [1]), ((2, 2, 2, 32), [1, 2, 3]),
+    ((2, 2, 2), [1, 2]), ((2,) * 6, [1, 2, 3]),
+])
+def test_ejections_are_capped_by_slots(slots, ejected):
+    """Only the last node completes the job."""
+    fleet, broken = Fleet(slots), range(1, len(slots))
+    failures = " ".join(f"{node}xxxxx" for node in broken)
+    assert fleet.run(f"{failures} {len(slots)}. " * 3) == dict.fromkeys(ejected, "ejected")
+
+
+def test_another_type_s_completion_ends_neither_a_probation_nor_an_ejection():
     fleet = Fleet()
     fleet.run("1xxxxx")
-    assert fleet.run("1.", "mail") == {}
+    assert fleet.run("1.z", "mail") == {1: "probation"}
     fleet.run("2. 1x 2. 1x")
     assert fleet.run("1.", "mail") == {1: "ejected"}
     fleet.logs[1, "a"].tick((), EVIDENCE_S + 1)
@@ -105,10 +162,17 @@ def test_probation_lasts_only_while_a_peer_runs_that_type(running, verdict):
 
 
 def test_at_most_half_are_ejected_and_never_the_last():
-    fleet = Fleet(4)
+    fleet = Fleet([2] * 4)
     assert fleet.run("1xxxxx 2xxxxx 3xxxxx" + " 4. 1x 2x 3x" * 2) == {1: "ejected", 2: "ejected"}
     del fleet.sessions[1:]
     assert fleet.judge() == {}
+
+
+@pytest.mark.parametrize(("runs", "keeps_failing"), [("1x", False), ("1xx", True), ("1xx.", False), ("1x.x", False)])
+def test_a_pool_keeps_failing_from_its_second_failure_in_a_row(runs, keeps_failing):
+    fleet = Fleet()
+    fleet.run(runs)
+    assert fleet.logs[1, "a"].keeps_failing is keeps_failing
 
 
 def test_a_new_leader_keeps_an_ejection():
@@ -127,6 +191,10 @@ def test_a_held_pool_keeps_the_queues_that_no_other_serves():
 @pytest.mark.parametrize(("attempts", "most", "may"), [(0, 1, True), (1, None, True), (2, None, False), (1, 2, False)])
 def test_a_last_retry_is_no_trial(attempts, most, may):
     assert outliers.may_be_trial(SimpleNamespace(attempts=attempts, max_attempts=most)) is may
+
+
+def test_a_retry_whose_attempts_the_job_does_not_show_is_no_trial():
+    assert not outliers.may_be_trial(SimpleNamespace(attempts=0, max_attempts=1), is_retry=True)
 
 
 def test_a_report_has_no_job_id_and_no_secret_error():
