@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 import pytest
-from customerkit import entries
+from customerkit import before_write, entries
 
 from callboard.actors.leader.pruner import Pruner
 from callboard.core.celery_broker import beat, catalog, results, revoked
@@ -14,6 +14,7 @@ from callboard.core.config import NodeConfig
 from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure
 from callboard.core.errors import Conflict
+from callboard.core.kv.values import Change, Put
 
 
 def message(task_id, **headers):
@@ -98,3 +99,68 @@ def test_an_erasure_of_a_task_takes_its_result_and_leaves_others(rig):
     Erasure(store, Customer(tag="gone")).run(lambda _: None, 1)
     assert results.read_results(store, ["gone", "stays"]) == {"stays": b"x"}
     assert results.read_parts(store, "g", chord) == [b"stays"]
+
+
+def test_a_revocation_that_commits_after_a_later_read_is_found(rig):
+    known, begun_ms = revoked.Revoked(), rig.store.store_now_ms()
+    rig.clock.advance(2)
+    known.refresh(rig.store)
+    rig.store.apply_changes([Change([Put(revoked.REVOKED, "a", b"", position=begun_ms)])])
+    known.refresh(rig.store)
+    assert message("a") in known
+
+
+# Each of these puts a rival's write between a read and the write that it decides.
+
+
+@pytest.mark.parametrize("earlier", [[], ["first"]])
+def test_two_tasks_of_a_chord_that_end_together_both_count(rig, monkeypatch, earlier):
+    store = rig.store
+    for task in earlier:
+        results.add_part(store, "g", task, b"")
+    before_write(monkeypatch, store, lambda: results.add_part(store, "g", "rival", b""))
+    assert results.add_part(store, "g", "own", b"").ended == len(earlier) + 2
+
+
+def test_a_task_that_ends_while_its_chord_gets_its_size_counts(rig, monkeypatch):
+    store = rig.store
+    before_write(monkeypatch, store, lambda: results.add_part(store, "g", "a", b""))
+    assert results.update_chord(store, "g", lambda chord: chord._replace(size=1)).is_complete
+
+
+def test_a_success_that_overtakes_another_state_stays(rig, monkeypatch):
+    store = rig.store
+
+    def succeed():
+        results.write_result(store, "a", b"success", 600, is_final=True)
+
+    def read_and_be_overtaken(*args):
+        monkeypatch.undo()
+        before_write(monkeypatch, store, succeed)
+        return store.read_entries(*args)
+
+    results.write_result(store, "a", b"started", 600)
+    monkeypatch.setattr(store, "read_entries", read_and_be_overtaken)
+    results.write_result(store, "a", b"lost", 600)
+    assert results.read_results(store, ["a"]) == {"a": b"success"}
+
+
+@pytest.mark.parametrize("has_expired_lease", [False, True])
+def test_of_two_nodes_that_find_no_beat_only_one_becomes_it(rig, monkeypatch, has_expired_lease):
+    store, rivals = rig.store, []
+    if has_expired_lease:
+        beat.acquire(store, "shop", "dead", 600)
+        rig.clock.advance(601)
+    before_write(monkeypatch, store, lambda: rivals.append(beat.acquire(store, "shop", "rival", 600)))
+    assert beat.acquire(store, "shop", "own", 600) is None
+    assert rivals[0].renew(store, 600)
+
+
+@pytest.mark.parametrize("is_restart", [False, True])
+def test_of_two_processes_of_a_node_only_one_registers_it(rig, monkeypatch, is_restart):
+    store = rig.store
+    if is_restart:
+        catalog.register_node(store, "n1", 1_000, {"by": "an earlier start"})
+    before_write(monkeypatch, store, lambda: catalog.register_node(store, "n1", 2_000, {"by": "rival"}))
+    assert not catalog.register_node(store, "n1", 2_000, {"by": "own"})
+    assert catalog.read_nodes(store, ["n1"]) == {"n1": {"by": "rival"}}

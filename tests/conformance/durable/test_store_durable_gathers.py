@@ -16,6 +16,8 @@ from callboard.core.durable.dependents import dependents_among
 from callboard.core.durable.events import all_awaited_by
 from callboard.core.durable.gathers import SLEEP_MAX_S
 from callboard.core.execution.result import RESULT_MAX_BYTES
+from callboard.core.kv.kinds import AWAITS
+from callboard.core.kv.values import Drop
 from callboard.core.records import JobState, QueueLimits
 from callboard.core.storage import tags
 
@@ -308,3 +310,23 @@ def test_a_push_hook_surrounds_the_write_of_each_child(days, monkeypatch):
     monkeypatch.setattr(hooks, "around_push", [hook])
     start(days, [0, 1, 2])
     assert stored == [True] * 4
+
+
+def test_a_child_s_end_does_not_delete_a_wait_that_has_replaced_its_own(days, rig, monkeypatch):
+    """The parent may be woken and fall asleep again between the leader's read and its write."""
+    job_id, outcomes = start(days, list(range(8)))
+    write, replays = rig.store.apply_changes, []
+
+    def overtaken(changes, *args, **options):
+        if any(isinstance(one, Drop) and one.kind == AWAITS for change in changes for one in change.writes):
+            monkeypatch.setattr(rig.store, "apply_changes", write)
+            rig.clock.advance(SLEEP_MAX_S + 1)
+            rig.store.promote_due(rig.epoch, 10)
+            replays.append(days.execute(days.take()))
+            days.finish(replays[0])
+        return write(changes, *args, **options)
+
+    days.finish(outcomes[3])
+    monkeypatch.setattr(rig.store, "apply_changes", overtaken)
+    days.lead()
+    assert (len(replays), len(all_awaited_by(rig.store, [job_id], 100)[job_id])) == (1, 7)

@@ -6,14 +6,17 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 
 import pytest
+from customerkit import before_write
 from durable_rig import DAY_S, Days
 
 import callboard
 from callboard import current_job
 from callboard.actors.admin.commands import execute
 from callboard.actors.leader.pruner import Pruner
+from callboard.actors.leader.sagas import check_sagas
 from callboard.backends.durable.job_steps import JobSteps
 from callboard.core.config import NodeConfig
+from callboard.core.durable.refusals import refused_among, release
 from callboard.core.errors import Conflict
 from callboard.core.kv.kinds import REFUSED, SAGA, UNDO
 from callboard.core.limits.stored_admission import TURN
@@ -93,6 +96,11 @@ def parent(has_undo=True):  # noqa: FBT002 - as above
         job.step("fallback", LOG.append, "fallback")
 
 
+@callboard.job(name="refusals.serial_parent", strict=True)
+def serial_parent():
+    current_job().run("order", order.bind(has_undo=False), serial="k")
+
+
 def refuse(days, job, change="argument", **options):
     """Let a job wake up after a deploy, and then roll that back under a new leader."""
     job_id = days.queue.push(job, **options)
@@ -128,6 +136,30 @@ def test_cancel_undoes_once(days):
     job_id = refuse(days, order.bind())
     assert [days.queue.cancel(job_id) for _ in range(2)] == [CancelResult.CANCELLED, CancelResult.TOO_LATE]
     assert (counts(days), log_after_work(days)) == ((0, 0), ["refund"])
+
+
+def test_cancel_that_a_retry_overtakes_undoes_nothing(days, rig, monkeypatch):
+    job_id = refuse(days, order.bind())
+    before_write(monkeypatch, rig.store, lambda: (days.queue.failed.retry(job_id), days.work(2)))
+    assert (release(rig.store, job_id), log_after_work(days)) == (False, ["thank"])
+
+
+def test_id_that_is_reused_while_the_leader_ends_its_refusal_starts_afresh(days, rig, monkeypatch):
+    job_id = refuse(days, order.bind(), id="order-1")
+    days.queue.failed.forget(job_id)
+    new_runs = []
+
+    def reuse():
+        days.queue.push(order.bind(), id=job_id)
+        new_runs.append(days.execute(days.take()))
+        days.finish(new_runs[0])
+
+    before_write(monkeypatch, rig.store, reuse)
+    check_sagas(rig.store, rig.epoch)
+    assert (len(new_runs), refused_among(rig.store, None)) == (1, {job_id}), "the leader has to decide again"
+    log_after_work(days)
+    days.work(10)
+    assert (LOG, rig.state(job_id)) == (["thank"], JobState.COMPLETED)
 
 
 def test_cancel_of_all_skips_a_job_that_has_nothing_to_undo(days):
@@ -178,6 +210,14 @@ def test_serial_key_waits_and_keeps_its_order(days, action, log):
     DEPLOY.clear()
     getattr(days.queue if action == "cancel" else days.queue.failed, action)(job_id)
     assert log_after_work(days) == [*log, "next"]
+
+
+def test_refused_child_without_compensations_keeps_its_serial_turn(days):
+    (child,) = days.queue.children(refuse(days, serial_parent.bind()))
+    days.queue.push(note.bind("next"), serial="k")
+    assert log_after_work(days) == []
+    days.queue.failed.retry(child.job_id)
+    assert log_after_work(days) == ["thank", "next"]
 
 
 @pytest.mark.parametrize("has_undo", [True, False])

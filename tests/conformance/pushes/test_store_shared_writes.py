@@ -31,7 +31,7 @@ from callboard.backends import handoff
 from callboard.backends.store.lock_waits import waits_briefly
 from callboard.core.body import read_body
 from callboard.core.definitions.hooks import hooks
-from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, StoreUnavailable
+from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, StoreUnavailable, WriteOutcomeUnknown
 from callboard.core.records import QueueLimits
 from callboard.core.storage import shared_calls
 from callboard.pushes import shared_writes
@@ -300,6 +300,21 @@ def test_an_outage_is_raised_in_each_caller_after_one_try(program):
     errors = program.together(program.push(), program.push(way="thread"))
     assert [(type(one), str(one)) for one in set(errors)] == [(StoreUnavailable, "it restarts")] * 2
     assert program.writes == [2]
+
+
+@in_memory
+def test_an_exact_write_without_a_reply_is_not_reported_as_unwritten(rig, program, monkeypatch):
+    write = rig.store.apply_changes
+
+    def lose_reply(*args, **options):
+        write(*args, **options)
+        raise WriteOutcomeUnknown("no reply came")
+
+    monkeypatch.setattr(rig.store, "apply_changes", lose_reply)
+    jobs = [program.queue.prepare(note.bind(text), {"id": text}) for text in "ab"]
+    errors = program.together(*(partial(push_one, rig.store, job, exact=True) for job in jobs))
+    assert [type(error) for error in errors] == [PushOutcomeUnknown] * 2
+    assert ([error.job_ids for error in errors], program.texts()) == ([("a",), ("b",)], ["a", "b"])
 
 
 @pytest.mark.parametrize("rig", ["postgresql"], indirect=True)

@@ -254,3 +254,26 @@ def convert():
 
             assert eventually(ejected, WAIT_S, "it is ejected") == [("old", "FileNotFoundError")]
             assert set(map(shop.outcome, task_ids)) == {None}
+
+
+def test_a_revocation_that_another_end_overtakes_reports_nothing(shop):
+    """No node runs. The task's job ends between the revocation's read and its cancel."""
+    shop.append("""
+def revoke_too_late(task_id):
+    import callboard
+    from callboard.celery_broker.control import Commands
+
+    with callboard.connect() as queue:
+        write = queue.store.apply_changes
+
+        def overtaken(changes, *args, **options):
+            if changes[0].moves:
+                queue.store.cancel(task_id)
+            return write(changes, *args, **options)
+
+        queue.store.apply_changes = overtaken
+        Commands(queue).revoke(task_id)
+""")
+    task_id = shop("add.delay(1, 1)")
+    shop(f"revoke_too_late({task_id!r})")
+    assert [(job.id, job.state) for job in shop.queue.jobs()] == [(task_id, "cancelled")]

@@ -44,6 +44,8 @@ def leaks():
     for _ in range(200):
         KEPT.append(bytearray(16 << 20)), time.sleep(0.02)
 @callboard.job
+def outlasts_a_poll(): time.sleep(0.3), bytearray(8 << 20)
+@callboard.job
 def caches(): KEPT.append(b"w" * (60 << 20))
 """
 PLAYWRIGHT = """
@@ -92,6 +94,14 @@ def test_neither_a_hooks_memory_nor_reserved_addresses_count(tmp_path):
     with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100,
                  variables={"MODEL_MB": "150"}) as rig:
         complete_in_one_process(rig, "reserves")
+        assert not rig.recorder.of("child.memory_limit")
+
+
+@pytest.mark.smoke
+def test_a_job_s_limit_begins_above_the_loaded_app(tmp_path):
+    with running("process", 1, app=app_with(tmp_path, MEMORY), child_memory_max_mb=100,
+                 variables={"MODEL_MB": "110"}) as rig:
+        complete_in_one_process(rig, "outlasts_a_poll")
         assert not rig.recorder.of("child.memory_limit")
 
 

@@ -166,6 +166,22 @@ def test_dry_run_reports_the_same_and_only_the_action_is_audited(queue):
     assert [words_of(one).did for one in read_changes(queue.store).changes] == ["forked 1 job in {}"]
 
 
+def test_async_twins_rerun_and_cancel_only_what_matches(queue):
+    matching, other = ran(queue, "a wait"), ran(queue, "b wait")
+    assert list(asyncio.run(queue.arerun_all(step="a")).done) == [matching]
+    testing.drain(queue)
+    assert LOG == ["a", "b", "a"]
+    assert list(asyncio.run(queue.acancel_all(step="b", dry_run=True)).done) == [other]
+    assert list(asyncio.run(queue.acancel_all(step="a")).done) == [matching]
+    assert [queue.job(job_id).state for job_id in (matching, other)] == ["cancelled", "delayed"]
+
+
+def test_async_twin_reads_a_key_s_state(queue):
+    queue.push(program.bind("save"), serial="account:7")
+    testing.drain(queue)
+    assert [asyncio.run(queue.astate(key)) for key in ("account:7", "account:8")] == [{"saved": True}, {}]
+
+
 def repair(queue, **options):
     queue.rerun_all(step="b", **options)
     queue.fork_all(step="b", **options)

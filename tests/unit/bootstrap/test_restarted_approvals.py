@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from itertools import count
 
 import pytest
@@ -72,3 +73,26 @@ def test_an_approval_before_the_step_keeps_its_question_and_sender(queue, races)
     after = queue.steps(fork)["ok"]
     assert "Refund?" in before.question
     assert (queue.approvals(), after.question, after.answered_by) == ([], before.question, "ada")
+
+
+@callboard.job(name="restarted.asks")
+def asks():
+    job = current_job()
+    value = job.receive("ok", question="Refund?")
+    reply = job.reply("ok")
+    return value, reply.by, reply.reason
+
+
+def test_async_twins_list_and_answer_approvals(queue):
+    first, second = (queue.push(asks.bind(), tenant=tenant) for tenant in ("acme", "other"))
+    testing.drain(queue)
+
+    def listed(*args, **options):
+        return asyncio.run(queue.aapprovals(*args, **options))
+
+    assert [len(listed()), len(listed(limit=1))] == [2, 1]
+    assert [approval.job_id for approval in (*listed(tenant="acme"), *listed(second))] == [first, second]
+    (approval,) = listed(first)
+    assert [asyncio.run(queue.aanswer(approval, value, by="ada", reason="late")) for value in (1, 2)] == [True, False]
+    testing.drain(queue)
+    assert queue.result(first, timeout=0) == [1, "ada", "late"]
