@@ -1,6 +1,6 @@
 """Transactional enqueue from asyncio, on the caller's async connection.
 
-A push takes several statements, with synchronous code that may block between them. Like every `apush` it runs in a
+A push may take several statements, with synchronous code that may block between them. Like every `apush` it runs in a
 thread, and submits each statement to the event loop. The loop is never blocked, and no driver is patched.
 """
 
@@ -92,5 +92,13 @@ async def _raw_of(given: Any) -> object:
         given = await session.connection(bind_arguments=bind_arguments(session.sync_session))
     if not hasattr(type(given), "get_raw_connection"):
         return given
-    await given.exec_driver_sql("SELECT 1")  # some drivers begin only with the first statement
-    return (await given.get_raw_connection()).driver_connection
+    raw = (await given.get_raw_connection()).driver_connection
+    if not (given.in_transaction() and _needs_no_begin(raw)):
+        await given.exec_driver_sql("SELECT 1")  # some drivers begin only with the first statement
+    return raw
+
+
+def _needs_no_begin(raw: Any) -> bool:
+    """Return True if the driver is known to be in a transaction, or to begin one by itself."""
+    driver = loop_driver(raw)
+    return driver == "psycopg" or (driver == "asyncpg" and bool(raw.is_in_transaction()))

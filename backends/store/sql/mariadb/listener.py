@@ -243,7 +243,7 @@ class Listener:
         before, self._callers = self._callers, callers
         if callers and callers != before:
             self.mark_active()
-            for topic in ("leader", DUE_TOPIC):
+            for topic in ("leader", DUE_TOPIC, "flows"):
                 self._local.notify(topic)
 
 

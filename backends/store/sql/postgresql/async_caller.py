@@ -51,7 +51,7 @@ def visit_loop(connection: LoopConnection, name: str) -> Generator[LoopCaller]:
             raise InvalidArgument("the connection is in no transaction, and in autocommit mode: begin one first")
         caller.do("SAVEPOINT callboard_push")
         try:
-            encoding = caller.run("SELECT current_setting('client_encoding')").fetchone()[0]
+            encoding = _encoding_of(connection)
             if encoding != "UTF8":  # keys would otherwise be encoded differently
                 caller.do("SET LOCAL client_encoding TO 'UTF8'")
             yield caller
@@ -63,6 +63,13 @@ def visit_loop(connection: LoopConnection, name: str) -> Generator[LoopCaller]:
         caller.do("RELEASE SAVEPOINT callboard_push")
     except psycopg.Error as error:
         raise translate(error, name) from error
+
+
+def _encoding_of(connection: LoopConnection) -> str:
+    """Return the client encoding as the server last reported it."""
+    if connection.driver == "asyncpg":
+        return str(connection.raw.get_settings().client_encoding)
+    return str(connection.raw.info.parameter_status("client_encoding"))
 
 
 async def _by_psycopg(raw: psycopg.AsyncConnection[Any], statement: str, values: Sequence[object]) -> Rows:

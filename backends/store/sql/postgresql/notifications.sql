@@ -83,3 +83,10 @@ UNION ALL
 SELECT 'awaited', pg_notify(?1::text, ?7::text || t.id) FROM unnest(?5::bigint[], ?6::text[]) AS t (pack, id)
 WHERE (SELECT (SELECT e.state FROM callboard_ends e WHERE e.pack = t.pack AND e.till = 1)
     FROM callboard_lives l WHERE l.pack = t.pack AND l.place = 0 AND (l.flags & 2) <> 0) = 4
+
+-- Returns those of the callers' transactions ?2 that have ended, and sends the payloads ?3 of the committed ones. It goes
+-- by the snapshot, so that the leader's next read sees their jobs. See commit_watcher.py.
+-- name: send_for_committed
+SELECT t.id, CASE WHEN txid_status(t.id) = 'committed' THEN pg_notify({part leader_channel ?1}, t.payload) IS NULL END
+FROM unnest(?2::bigint[], ?3::text[]) AS t (id, payload)
+WHERE txid_visible_in_snapshot(t.id, txid_current_snapshot())

@@ -18,7 +18,7 @@ from . import channels
 from .arrays import Ints, Texts
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from callboard.backends.store.sql.new_jobs import BatchGroup
     from callboard.core.records import TakenJob
@@ -129,12 +129,17 @@ class PostgresqlNotifier:
         """Return the NOTIFY payload for a topic. The sender id in it prevents a second local delivery."""
         return f"{self._sender}:{topic}"
 
-    def sending(self, topics: Iterable[str], *, also_here: bool = False) -> tuple[str, tuple[object, ...]]:
+    def sending(self, topics: Iterable[str]) -> tuple[str, tuple[object, ...]]:
         """Return the statement that notifies other processes, and its parameters."""
         ordered = sorted(topics)
-        payloads = [f":{topic}" if also_here else self.payload(topic) for topic in ordered]
+        payloads = [self.payload(topic) for topic in ordered]
         recipients = [channels.recipient_of(topic) for topic in ordered]
         return self._statements["notifications.send"], (self.channel, Texts(payloads), Ints(recipients))
+
+    def sending_for_committed(self, pending: Sequence[tuple[int, str]]) -> tuple[str, tuple[object, ...]]:
+        """Like `sending`, for pairs of a transaction id and a leader's topic. This process is notified too."""
+        ids, payloads = Ints([one for one, _ in pending]), Texts([f":{topic}" for _, topic in pending])
+        return self._statements["notifications.send_for_committed"], (self.channel, ids, payloads)
 
     def is_listening(self) -> bool:
         """Return True while LISTEN is active."""

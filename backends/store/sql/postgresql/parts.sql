@@ -25,7 +25,10 @@ pg_backend_pid() % 32
 -- Pushes a single job; see single_write.py. Writes and returns nothing if the general path is needed.
 -- ?4, ?13: its due time and position, relative to now. ?14: the queue's limit, or NULL while far below it.
 -- ?15: its keys and tenant. ?16: the time, in tests. ?17: 1 if it qualifies for direct dispatch.
--- ?18, ?19: the channel and payload in a caller's transaction, else NULL.
+-- ?18: NULL, but in a caller's transaction. There 0 forbids counting the queue's jobs at SERIALIZABLE, where reading what
+-- other pushes write gets transactions aborted. A conflict of an insert is no read.
+-- Returns the queue's jobs, the caller's transaction id, and whether that is SERIALIZABLE. If only the count was
+-- forbidden, it writes nothing and returns a row without the id.
 -- $1: false if ?14 and ?18 are NULL. $2: false if ?17 is 0. $3: `joined`, or `nothing` if ?15 is NULL.
 -- name: push_single
 WITH free AS MATERIALIZED (
@@ -38,7 +41,7 @@ WITH free AS MATERIALIZED (
         AND q.queue = ?1::text AND q.max_depth IS NULL AND (q.aging_ms IS NULL OR ?3::bigint = 0)
         AND (NOT $2 OR ?17::bigint = 0 OR q.standing IS NULL
             OR (SELECT b.waiting FROM callboard_bell b WHERE b.one = 1) = 0)
-        AND (NOT $1 OR current_setting('transaction_isolation') = 'read committed')),
+        AND NOT ($1 AND {part may_not_count})),
 pushed AS (
     INSERT INTO callboard_packs (pack, at, jobs, queue, name, priority, due_ms, pushed_ms, gate, options, id, bodies)
     SELECT nextval('callboard_packs_n'), 0, 1, ?1::text, ?2::text, ?3::bigint,
@@ -52,14 +55,20 @@ waiting AS (
 {part $3}
 counted AS (
     INSERT INTO callboard_counts (queue, shard, delayed, ready, assigned, running, failed, finished, completed, cancelled)
-    SELECT ?1::text, CASE WHEN $1 AND ?18::text IS NOT NULL THEN {part caller_shard} ELSE {part own_shard} END,
+    SELECT ?1::text, CASE WHEN $1 AND ?18::bigint IS NOT NULL THEN {part caller_shard} ELSE {part own_shard} END,
         ?8::bigint, ?9::bigint, 0, 0, 0, 0, 0, 0
     FROM pushed
     ON CONFLICT (queue, shard) DO UPDATE SET
         delayed = callboard_counts.delayed + excluded.delayed, ready = callboard_counts.ready + excluded.ready)
-SELECT free.live, CASE WHEN $1 AND ?18::text IS NOT NULL
-    THEN pg_notify({part leader_channel ?18}, ?19::text) IS NULL END
+SELECT free.live, CASE WHEN $1 AND ?18::bigint IS NOT NULL THEN txid_current() END, $1 AND {part is_serializable}
 FROM free, pushed
+UNION ALL SELECT NULL, NULL, true WHERE $1 AND {part may_not_count}
+
+-- name: is_serializable
+current_setting('transaction_isolation') = 'serializable'
+
+-- name: may_not_count
+(?14::bigint IS NOT NULL AND ?18::bigint = 0 AND {part is_serializable}) IS TRUE
 
 -- The change feed row of `push_single`, in the format of `Joined.pack`.
 -- name: joined

@@ -114,7 +114,7 @@ def completions(outcomes: Sequence[Outcome | Completed]) -> Completions | None:
 
 # The push of a single job as one statement, in a transaction of its own or in a caller's. In any unusual case the
 # statement writes nothing and the general path takes over: an existing id; a new, limited or full queue; direct
-# dispatch; another database; a snapshot that may be stale.
+# dispatch; another database.
 
 def is_plain(job: NewJob) -> bool:
     """Return whether the statement writes all that the job needs: it knows no unique keys, expiry, eta or batches."""
@@ -136,7 +136,7 @@ def topic_of(job: NewJob) -> str:
 
 
 def call_for(job: NewJob, store_id: str, aging_s: float, most: int | None, now_ms: int | None,
-             channel: str | None) -> tuple[str, tuple[object, ...]]:
+             *, is_callers: bool = False, must_count: bool = False) -> tuple[str, tuple[object, ...]]:
     """Return the name of the cheapest statement that can push the job, and its parameters.
 
     Args:
@@ -145,16 +145,17 @@ def call_for(job: NewJob, store_id: str, aging_s: float, most: int | None, now_m
         aging_s: The store's default aging.
         most: The queue's job limit, or None while the queue is far below it.
         now_ms: The time, or None for the server's.
-        channel: The channel that a caller's commit notifies, or None in the store's own transaction.
+        is_callers: The transaction is a caller's.
+        must_count: Count the queue's jobs for `most` even if that transaction is SERIALIZABLE.
     """
     row = cast("SingleRow", single_row(shared_of(job), aging_s))
     ready = row.state is JobState.READY
-    is_direct = channel is None and may_dispatch((job,))
+    is_direct = not is_callers and may_dispatch((job,))
     usual = "producer.push_single_ready" if is_direct else "producer.push_single_waiting"
-    return usual if most is None and channel is None else "producer.push_single", (
+    return usual if most is None and not is_callers else "producer.push_single", (
         job.queue, job.name, job.priority, row.due_ms or 0, row.options, job.id, job.body, int(not ready), int(ready),
-        store_id, SCHEMA_VERSION, row.list_name, row.position, most, job.key_spec, now_ms, int(is_direct), channel,
-        None if channel is None else f":{topic_of(job)}")
+        store_id, SCHEMA_VERSION, row.list_name, row.position, most, job.key_spec, now_ms, int(is_direct),
+        int(must_count) if is_callers else None)
 
 
 def group_row(job: NewJob, aging_s: float) -> tuple[object, ...]:

@@ -22,6 +22,7 @@ from callboard.backends.notifier import Notifier
 from callboard.backends.store.sql import open_mariadb
 from callboard.backends.store.sql.mariadb import listener, notifier
 from callboard.backends.store.sql.mariadb.connection import STATEMENT_TIMEOUT_S, MariadbConnection
+from callboard.core.limits.key_spec import KeySpec, pack_key_spec
 from callboard.core.records import Plan
 
 if TYPE_CHECKING:
@@ -269,14 +270,15 @@ def test_push_sends_its_own_notification(two, monkeypatch: pytest.MonkeyPatch):
     assert ear.wait_notified()
 
 
-@pytest.mark.parametrize(("delay_s", "topic"), [(0.0, "leader"), (1.0, "due")])
-def test_commit_of_a_callers_transaction_notifies(url: str, two, delay_s: float, topic: str):
+@pytest.mark.parametrize(("options", "topic"), [
+    ({}, "leader"), ({"delay_s": 1.0}, "due"), ({"gate": pack_key_spec(KeySpec("q", keys=("k",)))}, "flows")])
+def test_commit_of_a_callers_transaction_notifies(url: str, two, options: dict, topic: str):
     one, other = two
     ear = Ear(one, topic)
     eventually(one.notifications_reliable, WAIT_S, "it hears")
     with closing(connect(url, autocommit=False)) as connection:
         for number in range(2):
-            other.push([job(f"{number}", delay_s=delay_s)], connection=connection)
+            other.push([job(f"{number}", **options)], connection=connection)
             assert not ear.notified.acquire(timeout=0.3), "nothing is committed"
             connection.commit()
             assert ear.wait_notified()

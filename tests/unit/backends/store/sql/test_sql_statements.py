@@ -31,7 +31,8 @@ SINGLE = {"producer.push_single", "producer.push_single_ready", "producer.push_s
           "producer.leader_waits", "producer.notify", "kv.write_steps", "kv.by_keys", "node.plain_beat",
           "node.put_status", "producer.push_group", "kv.in_lists"}
 SETTINGS = {"store.own_session", "store.caller_session", "store.set_session", "store.transaction_id"}
-ROUNDS = {"feed.joiners", "notifications.send_to_successor", "notifications.send_for_ended"}
+ROUNDS = {"feed.joiners", "notifications.send_to_successor", "notifications.send_for_ended",
+          "notifications.send_for_committed"}
 LACKS = {
     "sqlite": {"notifications.wake", "notifications.missed", "notifications.send", "store.add_caller_counts",
                *POLLED, *WATCHED, *FOLDED, "prune.snapshot", "prune.connections", "prune.drop_counts",
