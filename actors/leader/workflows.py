@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 FLOWS_TOPIC: Final = "flows"
 """The topic that stores notify when the change feed has entries."""
 POLL_S: Final = 10.0
-"""Fallback poll interval."""
+"""Fallback poll interval if notifications are reliable."""
 _LEAST: Final = 50
 """Jobs that a workflow may start per operation, even if others have used up the limit."""
 _SAGAS_S: Final = 60.0
@@ -233,7 +233,8 @@ class Flows:
         children = [flow for flow, end in done.ended if end is FlowEnd.CONCLUDE and flow.startswith(CHILD)]
         if len(children) <= ITEMS_MAX:  # after the write: a parent may have fallen asleep before it
             self._concluded = unawaited(self._parts.store, children)
-        next_s = min(one for one in (self.admission.next_s, done.next_s, POLL_S) if one is not None)
+        poll_s = POLL_S if self._parts.store.notifications_reliable() else self._parts.config.poll_s
+        next_s = min(one for one in (self.admission.next_s, done.next_s, poll_s) if one is not None)
         return 0.0 if done.goes_on else next_s
 
     def _defer_s(self, found: FlowChanges) -> float:
