@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from itertools import chain, islice, takewhile
-from typing import TYPE_CHECKING, Final
+from itertools import chain, groupby, islice, takewhile
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.actors.leader.kept_turns import KeptTurns
 from callboard.actors.leader.key_loader import KeyLoader
@@ -28,7 +28,7 @@ from callboard.core.limits.stored_admission import (
     holders_now,
 )
 from callboard.core.limits.stored_stops import tidy_stops
-from callboard.core.limits.wait_lists import serial_of_list, spec_of, unpack_joined
+from callboard.core.limits.wait_lists import TENANT, serial_of_list, spec_of, unpack_joined
 from callboard.core.records import ADMITTED, GONE, AdmissionStep, JobState, LimitedRow, ListHead
 from callboard.core.scheduling.opening_hours import closed_of, openings
 from callboard.core.storage.change_feed import LIMITED
@@ -62,6 +62,13 @@ HEAD_LISTS_MAX: Final = 4
 GATHER_S: Final = 0.001
 GATHER_MAX_S: Final = 0.02
 """Cap on the time that changes accumulate, `GATHER_S` per remaining job, while only serial batches are running."""
+
+
+class _Decided(NamedTuple):
+    """A round's steps so far: the jobs that they move, and the lowest position at which they join each wait list."""
+
+    moved: Container[str]
+    joined: Mapping[str, int]
 
 
 class AdmissionControl:
@@ -312,6 +319,12 @@ class AdmissionControl:
         steps: list[AdmissionStep] = []
         moved = {step.row.id for step in decided}
         joined = _lowest_positions({}, decided)
+
+        def record(new: Sequence[AdmissionStep]) -> None:
+            moved.update(step.row.id for step in new)
+            _lowest_positions(joined, new)
+            steps.extend(new)
+
         for part in _requests(admission.wants(now_ms, self._slots)):
             is_known = all(list_name in known and (jobs <= HEAD_JOBS or len(known[list_name]) < HEAD_JOBS)
                            for list_name, jobs in part)
@@ -321,19 +334,29 @@ class AdmissionControl:
             for (wait_list, jobs), rows in zip(part, heads, strict=True):
                 if wait_list not in joined:  # otherwise this round adds jobs that the read missed
                     admission.waiting.seen(wait_list, jobs, len(rows))
-                if (key := serial_of_list(wait_list)) is not None:
-                    new = admission.give_turn(key, _settled(rows, moved, joined.get(wait_list)), now_ms)
-                    if rows and (rows[0].id in moved or wait_list in joined):
-                        admission.serial.reopen(key)
-                elif wait_list == ADMIT_LATER:  # skip none: the first job that is not due sets the next check
-                    begun = begun_among(self._store, [row.id for row in rows if row.position <= now_ms])
-                    new = admission.admit(_settled(rows, moved, joined.get(wait_list)), now_ms, begun)
-                else:
-                    new = admission.admit([row for row in rows if row.id not in moved], now_ms)
-                moved.update(step.row.id for step in new)
-                _lowest_positions(joined, new)
-                steps += new
+            lists = zip((wait_list for wait_list, _ in part), heads, strict=True)
+            for of_tenants, group in groupby(lists, lambda one: one[0].startswith(TENANT)):
+                if of_tenants:
+                    record(admission.admit_in_turns([[row for row in rows if row.id not in moved]
+                                                     for _, rows in group], now_ms))
+                    continue
+                for wait_list, rows in group:
+                    record(self._admit_from(admission, wait_list, rows, _Decided(moved, joined), now_ms))
         return steps
+
+    def _admit_from(self, admission: Admission, wait_list: str, rows: Sequence[LimitedRow], decided: _Decided,
+                    now_ms: int) -> list[AdmissionStep]:
+        """Decide on the head of a wait list other than a tenant's."""
+        moved, joined = decided
+        if (key := serial_of_list(wait_list)) is not None:
+            steps = admission.give_turn(key, _settled(rows, moved, joined.get(wait_list)), now_ms)
+            if rows and (rows[0].id in moved or wait_list in joined):
+                admission.serial.reopen(key)
+            return steps
+        if wait_list == ADMIT_LATER:  # skip none: the first job that is not due sets the next check
+            begun = begun_among(self._store, [row.id for row in rows if row.position <= now_ms])
+            return admission.admit(_settled(rows, moved, joined.get(wait_list)), now_ms, begun)
+        return admission.admit([row for row in rows if row.id not in moved], now_ms)
 
     def _unstarted(self, admission: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[LimitedRow]:
         """Return the admitted jobs that no node has, although others wait for their keys or turns."""

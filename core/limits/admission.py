@@ -367,6 +367,19 @@ class Admission:
                 self.waiting.later_ms = None
         return steps
 
+    def admit_in_turns(self, heads: Sequence[Sequence[LimitedRow]], now_ms: int) -> list[AdmissionStep]:
+        """Decide on the first jobs of tenants' lists, mixed evenly: ready jobs may get some of the slots."""
+        mixed = sorted((at / len(rows), number, row)
+                       for number, rows in enumerate(heads) for at, row in enumerate(rows))
+        steps: list[AdmissionStep] = []
+        stopped: set[str] = set()
+        for _, _, row in mixed:
+            if row.list_name not in stopped:
+                steps += (new := self.admit([row], now_ms))
+                if not new and row.id not in self._inside:
+                    stopped.add(row.list_name)
+        return steps
+
     def give_turn(self, key: str, rows: Sequence[LimitedRow], now_ms: int) -> list[AdmissionStep]:
         """Decide on the first jobs of a serial key's wait list: one gets the turn, and others may follow it."""
         batch = self.serial.next_batch(key, rows, self._inside)

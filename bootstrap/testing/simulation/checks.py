@@ -205,7 +205,8 @@ class Checks:
             self._ended(details[1])
         elif name == "close_session":
             self.over.add(details)
-        given = {row.session for row in self._touched.values() if row.state in HELD}
+        given = {row.session for row in self._touched.values() if row.state in HELD
+                 and (row.job.id not in self.rows or self.rows[row.job.id].token != row.token)}
         changed = self._compare(name, details)
         if changed or name in {"begin_term", "end_session", "open_session", "close_session"}:
             self.world.tell(caller, name, "; ".join(changed) or result)

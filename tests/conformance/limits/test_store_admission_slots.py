@@ -9,6 +9,7 @@ import pytest
 from admissionkit import Leader
 from storekit import job
 
+from callboard.actors.leader import workflows
 from callboard.core.leader import unroutable
 from callboard.core.leader.assignment import Credits, plan
 from callboard.core.limits.holder_checks import CHECK_MS, REROUTE_MAX_MS
@@ -48,8 +49,15 @@ class Cluster(Leader):
 
     def round(self):
         """Admit and assign, as the Dispatcher does."""
+        goes_on = True
+        while goes_on:
+            done = workflows.advance(self.rig.store, self.rig.epoch, 500, admission=self.admission_control)
+            goes_on = done.goes_on
+            if done.ready or not goes_on:
+                self._assign()
+
+    def _assign(self):
         store = self.rig.store
-        self.settle()
         decided, self._credits = plan(store.survey(self.rig.epoch, 100), self._credits, max_batch=100,
                                       awaited=self.admission_control.queues_awaited)
         store.assign(self.rig.epoch, decided)
@@ -177,6 +185,17 @@ def test_a_tenant_whose_job_is_behind_the_backlog_holds_up_no_other_tenant(rig: 
     cluster.push("tenant", 2, tenant="b")
     cluster.push("plain", 3)
     assert cluster.run(6) == ("lptptp" if aging_s else "tptppl")
+
+
+def test_tenants_share_the_slots_that_a_backlog_leaves_them(rig: Rig):
+    cluster = Cluster(rig, q=0)
+    cluster.push("a", 9, tenant="a")
+    cluster.push("b", 9, tenant="b")
+    cluster.push("plain", 9)
+    cluster.scale(q=8)
+    rig.clock.advance(1)
+    cluster.round()
+    assert Counter(job_id[0] for job_id in cluster.running) == {"a": 2, "b": 2, "p": 4}
 
 
 def test_an_urgent_tenant_goes_before_a_whole_backlog(rig: Rig):
