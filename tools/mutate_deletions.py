@@ -1,4 +1,4 @@
-"""Mutation testing of the code that deletes: `make mutate-deletions`. It prints each mutant that no test catches.
+"""Mutation testing of code that deletes or decides races: `make mutate-deletions`. It prints each uncaught mutant.
 
 The mutations are mutmut's. Its runner expects folders that are named as their packages, so this file has its own: it
 records which tests reach which line, and runs those in a fork for each mutant. Arguments choose files by name.
@@ -11,6 +11,7 @@ import os
 import re
 import signal
 import sys
+import threading
 import time
 from collections import defaultdict
 from pathlib import Path
@@ -29,6 +30,9 @@ if TYPE_CHECKING:
 
 TARGETS = {
     "actors/admin/commands.py": "_purge", "actors/leader/inboxes.py": "_decide",
+    "bootstrap/pushes/shared_writes.py": "_write_new|_prepare|_store|_own_error",
+    "core/celery_broker/beat.py": ".*", "core/celery_broker/results.py": ".*",
+    "core/celery_broker/revoked.py": "(?!__).*", "core/durable/refusals.py": ".*",
     "core/durable/approvals.py": "sweep|drops|_of_live_jobs", "core/durable/inbox.py": "purge|clear|delete|close",
     "core/durable/primitives.py": "_?drop.*|cut|_purge.*",
     "core/durable/restarts.py": "rerun|_drop.*|_put_history|_roll_back_stream", "core/durable/rewind.py": ".*",
@@ -58,7 +62,7 @@ TESTS = ["tests/unit/core/durable/test_rewind.py",
          "tests/integration/store/redis/test_redis_memory.py"]
 SUBJECTS = re.compile(r"tests/unit|eras|retention|prune|purge|restarts|rerun|fork|inbox|recalls|tags|large|approvals|"
                       r"store_state\.py|batches_(finish|ids|operators|rows|results)|sql_r|completed_bytes|"
-                      r"redis_memory|kv.*sweep")
+                      r"redis_memory|kv.*sweep|celery_broker|refusals|shared_writes")
 SKIPPED_OPERATORS = ("string", "assignment", "number")
 TEST_MAX_S, MUTANT_MAX_S = 2.0, 5
 """In CPU seconds: the dearest test that is used, and the time after which a test counts as hanging."""
@@ -90,6 +94,8 @@ def mutants_of(path: str) -> Iterator[Mutant]:
     for node, function in _nodes(tree.module):
         if not function or not re.fullmatch(TARGETS[path], function):
             continue
+        if isinstance(node, libcst.Match):  # its mutants have several lines, which would lose their indentation
+            continue
         for kind, name, mutate in mutation_operators:
             if isinstance(node, kind) and not name.startswith(SKIPPED_OPERATORS):
                 for new in map(text_of, mutate(node)):
@@ -106,6 +112,11 @@ def _codes(code: CodeType) -> Iterator[CodeType]:
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield from _codes(constant)
+
+
+def _installed(path: str) -> str:
+    """Return a file's path within the package."""
+    return path.removeprefix("bootstrap/")
 
 
 def _store_of(path: str) -> str:
@@ -139,7 +150,8 @@ class Runner:
         functions = [one for one in gc.get_objects() if type(one) is FunctionType]
         gc.freeze()
         for path in self._paths:
-            own, mutants = [one for one in functions if one.__code__.co_filename.endswith(path)], list(mutants_of(path))
+            own = [one for one in functions if one.__code__.co_filename.endswith(_installed(path))]
+            mutants = list(mutants_of(path))
             survivors = [one for one in mutants if self._survives(path, one, own)]
             source = Path(path).read_text()
             # Last, since what a fork leaves in a store could fail the later ones, which would count as caught.
@@ -157,16 +169,18 @@ class Runner:
             self._tests[frame.f_code.co_filename.rpartition("/callboard/")[2], frame.f_lineno].add(test)
             return trace
 
-        paths, started_s = tuple(self._paths), time.process_time()
+        paths, started_s = tuple(map(_installed, self._paths)), time.process_time()
+        threading.settrace(trace)  # shared writes have threads of their own
         sys.settrace(trace)
         passed = _passes(test)
         sys.settrace(None)
+        threading.settrace(None)
         if not passed:
             pytest.exit(f"{test.nodeid} fails without a mutation", 1)
         self._cost_s[test] = time.process_time() - started_s
 
     def _survives(self, path: str, mutant: Mutant, functions: list[FunctionType]) -> bool:
-        tests = {test for line in mutant.lines for test in self._tests[path, line]
+        tests = {test for line in mutant.lines for test in self._tests[_installed(path), line]
                  if self._cost_s[test] < TEST_MAX_S and _runs_on(test, _store_of(path))}
         codes = {code.co_qualname: code for code in _codes(compile(mutant.source, path, "exec"))}
         if pid := os.fork():

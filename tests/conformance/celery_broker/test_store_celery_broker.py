@@ -14,6 +14,7 @@ from callboard.core.config import NodeConfig
 from callboard.core.erasure.customer import Customer
 from callboard.core.erasure.run import Erasure
 from callboard.core.errors import Conflict
+from callboard.core.kv.kinds import CELERY_CHORD, CELERY_RESULT
 from callboard.core.kv.values import Change, Put
 
 
@@ -99,6 +100,38 @@ def test_an_erasure_of_a_task_takes_its_result_and_leaves_others(rig):
     Erasure(store, Customer(tag="gone")).run(lambda _: None, 1)
     assert results.read_results(store, ["gone", "stays"]) == {"stays": b"x"}
     assert results.read_parts(store, "g", chord) == [b"stays"]
+
+
+def test_deleting_a_result_or_a_chord_leaves_only_the_others(rig):
+    store = rig.store
+    for name in ("gone", "stays"):
+        results.write_result(store, name, b"x", None)
+        results.add_part(store, name, "task", b"x")
+    results.delete_result(store, "gone")
+    results.delete_chord(store, "gone")
+    assert {kind: {one.id for one in found} for kind, found in entries(store).items() if "celery" in kind} == {
+        CELERY_RESULT: {"stays"}, CELERY_CHORD: {"stays", "stays task"}}
+
+
+def test_a_chord_waits_for_the_tasks_that_were_added(rig):
+    results.update_chord(rig.store, "g", lambda chord: chord._replace(size=1, added=1))
+    assert [results.add_part(rig.store, "g", task, b"").is_complete for task in "ab"] == [False, True]
+
+
+def test_a_beat_s_lease_lasts_for_its_ttl(rig):
+    beat.acquire(rig.store, "shop", "n1", 600)
+    rig.clock.advance(500)
+    assert beat.acquire(rig.store, "shop", "n2", 600) is None
+
+
+def test_revocations_are_read_beyond_one_page_and_listed_without_stamps(rig, monkeypatch):
+    monkeypatch.setattr(revoked, "_PAGE", 2)
+    for key in ["a", "b", *revoked.stamp_keys({"order": 1}), "c"]:
+        revoked.revoke(rig.store, [key])
+        rig.clock.advance(1)
+    known = revoked.Revoked()
+    known.refresh(rig.store)
+    assert known.job_ids() == ["a", "b", "c"]
 
 
 def test_a_revocation_that_commits_after_a_later_read_is_found(rig):

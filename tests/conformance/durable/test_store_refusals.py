@@ -16,13 +16,13 @@ from callboard.actors.leader.pruner import Pruner
 from callboard.actors.leader.sagas import check_sagas
 from callboard.backends.durable.job_steps import JobSteps
 from callboard.core.config import NodeConfig
-from callboard.core.durable.refusals import refused_among, release
+from callboard.core.durable.refusals import refused_among, release, with_refused_as_waiting
 from callboard.core.errors import Conflict
 from callboard.core.kv.kinds import REFUSED, SAGA, UNDO
 from callboard.core.limits.stored_admission import TURN
 from callboard.core.messages import PurgeQueue, RetryAllFailed
 from callboard.core.monitoring.store_health import read_health
-from callboard.core.records import CancelResult, JobState
+from callboard.core.records import CancelResult, FlowChanges, JobState
 from callboard.core.storage.retention import RetentionRule
 from callboard.core.storage.stored_retention import set_rule
 
@@ -210,6 +210,15 @@ def test_serial_key_waits_and_keeps_its_order(days, action, log):
     DEPLOY.clear()
     getattr(days.queue if action == "cancel" else days.queue.failed, action)(job_id)
     assert log_after_work(days) == [*log, "next"]
+
+
+def test_only_a_refused_child_s_failure_is_hidden_from_its_workflow(days, rig):
+    (child,) = days.queue.children(refuse(days, parent.bind()))
+    found = FlowChanges(*(() for _ in FlowChanges._fields))
+    states = {child.job_id: JobState.FAILED, "failed": JobState.FAILED, "completed": JobState.COMPLETED}
+    assert with_refused_as_waiting(rig.store, found, states)[1] == states | {child.job_id: JobState.WAITING}
+    days.queue.failed.retry(child.job_id)
+    log_after_work(days)
 
 
 def test_refused_child_without_compensations_keeps_its_serial_turn(days):

@@ -303,12 +303,13 @@ def test_an_outage_is_raised_in_each_caller_after_one_try(program):
 
 
 @in_memory
-def test_an_exact_write_without_a_reply_is_not_reported_as_unwritten(rig, program, monkeypatch):
+@pytest.mark.parametrize("lost", [WriteOutcomeUnknown("no reply"), PushOutcomeUnknown("no reply", ("a", "b"))])
+def test_an_exact_write_without_a_reply_is_not_reported_as_unwritten(rig, program, monkeypatch, lost):
     write = rig.store.apply_changes
 
     def lose_reply(*args, **options):
         write(*args, **options)
-        raise WriteOutcomeUnknown("no reply came")
+        raise lost
 
     monkeypatch.setattr(rig.store, "apply_changes", lose_reply)
     jobs = [program.queue.prepare(note.bind(text), {"id": text}) for text in "ab"]
