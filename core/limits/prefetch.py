@@ -29,6 +29,10 @@ BRIEF_MS: Final = 1_000
 """Bound of a short job, from admission until its end is processed, including its wait as a prefetched job."""
 PREFETCHED_MAX: Final = 1_000
 """Maximum prefetched jobs across all keys. The leader reads their entries in every round."""
+_SINGLE_MIN_MS: Final = 60
+_SINGLE_KEYS_MAX: Final = 32
+"""A limit of 1 has one prefetched job, which gains nothing unless the leader can replace it while its giver runs. So
+jobs must take that long, and the leader's rounds must be small: at most so many keys have waiting jobs."""
 _PROMOTE_MAX_MS: Final = round(PATIENCE_S * 1000) - 500
 """Under a limit of 1, the age up to which a prefetched job gets its key. An older one may be leaving its node."""
 Pool = tuple[SessionId, str]
@@ -202,6 +206,10 @@ class KeyPrefetch:
         if key is None or key not in awaited:
             return
         if row.position & ASKS:  # it waited on a node without getting the key
+            self.want(key, 0)
+            return
+        is_too_brief = now_ms - self._since_ms.get(row.id, 0) < _SINGLE_MIN_MS
+        if self._keeps_order(key) and (is_too_brief or len(awaited) > _SINGLE_KEYS_MAX):
             self.want(key, 0)
             return
         most = self._capacity.limit(key).running if self.wanted(key) else self.maximum(key, now_ms)

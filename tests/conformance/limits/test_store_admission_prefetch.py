@@ -221,6 +221,7 @@ def test_under_a_limit_of_one_a_ready_holder_is_not_withdrawn_before_its_prefetc
 OLD = encode(["q", ["k"], None, 0])
 NONE: dict[str, dict[str, Any]] = {
     "jobs are not brief": {"took_s": 1.5},
+    "one runs at a time, and ends before the next could arrive": {"limit": KeyLimit(1), "took_s": 0.01},
     "it has a rate": {"limit": KeyLimit(2, rate=100)},
     "they have two keys": {"jobs": patient(*NAMES, keys=("k", "wide"))},
     "they are at_most_once, or an older program pushed them": {"jobs": [job(one, gate=OLD) for one in NAMES]},
