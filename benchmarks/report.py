@@ -55,7 +55,7 @@ callboard's default executor. DBOS polls its two queues every 10 ms, and its wai
 callboard's give up the slot, except for a [short child](../docs/sagas.md#child-jobs)."""
 _ADMISSION_TEXT = """\
 Two baselines show what keys and tenants cost at least. *No admission* runs plain jobs, but assigns no more at a time
-than 100 keys or the tenants' [window](../docs/limits-reference.md#shares-of-tenants) allow.
+than 100 with keys, or 1,000 with tenants.
 *Bare admission* runs the real
 jobs under the same caps, with a leader that only makes them ready, without fencing, fairness or a record."""
 _BYTES = (("bytes", 0),)

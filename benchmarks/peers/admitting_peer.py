@@ -1,16 +1,14 @@
 """The bare limit of keys and tenants: their real jobs, which the leader admits by bare statements.
 
-A round empties the change feed, and moves as many jobs to the ready list as the keys or the window allow. It reads no
+A round empties the change feed, and moves as many jobs to the ready list as the keys or a round allow. It reads no
 job, decides nothing, records no admission, and is neither fenced nor fair. All else is a real node.
 """
 
 from __future__ import annotations
 
-import time
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
-import work
 from callboard_peer import URL, enter, leave, push, push_key, push_plain, push_tenant, setup
 from callboard_peer import WORKER as _WORKER
 
@@ -87,19 +85,17 @@ def serve() -> None:
     """Be a node whose leader admits by bare statements."""
     from callboard.actors.leader.workflows import POLL_S, Flows  # noqa: PLC0415 - the agent needs none of this
     from callboard.cli.main import main  # noqa: PLC0415 - as above
+    from callboard.core.limits.free_slots import FREE_MAX  # noqa: PLC0415 - as above
     from callboard.core.limits.wait_lists import KEY  # noqa: PLC0415 - as above
-    from callboard.core.limits.window import Window  # noqa: PLC0415 - as above
 
-    window, unfinished, keys, admit = Window(), 0, 0, _redis_round if URL.startswith("redis") else _sql_round
+    unfinished, keys, admit = 0, 0, _redis_round if URL.startswith("redis") else _sql_round
 
     def room_after(store: Any, ends: int, records: int) -> int:
         nonlocal unfinished, keys
         if records > ends:  # a new backlog
             keys = len(store.read_wait_lists([], lengths_of=KEY).lengths)
-        unfinished, now_ms = unfinished - ends, int(time.monotonic() * 1000)
-        for _ in range(ends):
-            window.ended(now_ms)
-        return max(0, (keys or window.room(int(work.SLOTS), now_ms)) - unfinished)
+        unfinished -= ends
+        return max(0, (keys or FREE_MAX) - unfinished)
 
     def advance(flows: Any, *_: object) -> float:
         nonlocal unfinished

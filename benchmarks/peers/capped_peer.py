@@ -5,7 +5,6 @@ Nothing is admitted, held or reported. So it is what jobs with keys or tenants w
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING, Any
 
 import work
@@ -25,7 +24,7 @@ def push_key(numbers: list[int], _group: str) -> None:
 
 
 def push_tenant(numbers: list[int], _group: str) -> None:
-    """Push a plain job to the queue that has an admission window."""
+    """Push a plain job to the queue that has as many jobs in flight as one round admits for tenants."""
     opened[0].push(JOBS["noop"].bind(*numbers), queue="tenants")
 
 
@@ -33,17 +32,13 @@ def serve() -> None:
     """Be a node whose plans keep within the caps."""
     from callboard.cli.main import main  # noqa: PLC0415 - the agent needs none of this
     from callboard.core.leader import assignment  # noqa: PLC0415 - as above
-    from callboard.core.limits.window import Window  # noqa: PLC0415 - as above
+    from callboard.core.limits.free_slots import FREE_MAX  # noqa: PLC0415 - as above
 
-    plan, window, unfinished = assignment.plan, Window(), 0
+    plan = assignment.plan
 
     def capped(survey: Survey, *more: Any, **options: Any) -> Any:
-        nonlocal unfinished
-        held, now_ms = sum(pool.held for view in survey.sessions for pool in view.pools), int(time.monotonic() * 1000)
-        before, unfinished = unfinished, held + survey.ready.get("tenants", 0)
-        for _ in range(before - unfinished):
-            window.ended(now_ms)
-        caps = {"keys": KEYS - held, "tenants": window.room(int(work.SLOTS), now_ms) - held}
+        held = sum(pool.held for view in survey.sessions for pool in view.pools)
+        caps = {"keys": KEYS - held, "tenants": FREE_MAX - held}
         ready = {queue: max(0, min(jobs, caps.get(queue, jobs))) for queue, jobs in survey.ready.items()}
         return plan(survey._replace(ready=ready), *more, **options)
 
