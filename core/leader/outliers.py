@@ -17,7 +17,6 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import replace
-from fractions import Fraction
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.execution.run_reports import PoolId, TypeRuns
@@ -39,8 +38,6 @@ _CHANCE_MAX: Final = 1e-5
 _SHARE_MAX: Final = 0.5
 _PEER_STREAK: Final = 3
 _ATTEMPTS: Final = 3
-_SLOTS_KEPT: Final = Fraction(1, 3)
-"""The share of a queue's slots that always stays: what is left when two of three equal nodes are ejected."""
 
 SuspectId = tuple[PoolId, str]
 """A pool and a job type."""
@@ -146,7 +143,8 @@ def _capped(found: dict[SuspectId, Suspect], pools: Mapping[PoolId, PoolView],
             held_before: Collection[PoolId]) -> dict[SuspectId, Suspect]:
     """Release the newest suspects whose slots a queue can't spare, and any pool without a peer.
 
-    A pool is held only while less than half of the queue's slots are, and if `_SLOTS_KEPT` of them then remain.
+    A pool is held only while less than half of the queue's slots are, and if a third of them then remain: that is what
+    is left when two of three equal nodes are ejected.
     """
     def precedence(suspect_id: SuspectId) -> tuple[bool, bool, float, SuspectId]:
         suspect = found[suspect_id]
@@ -163,7 +161,7 @@ def _capped(found: dict[SuspectId, Suspect], pools: Mapping[PoolId, PoolView],
         slots = pools[key].report.slots
         shared = [queue for queue in queues_of(pools[key]) if total[queue] > slots]
         if shared and all(2 * taken[queue] < total[queue]
-                          and total[queue] - taken[queue] - slots >= _SLOTS_KEPT * total[queue] for queue in shared):
+                          and 3 * (total[queue] - taken[queue] - slots) >= total[queue] for queue in shared):
             held.add(key)
             taken.update(dict.fromkeys(shared, slots))
         else:

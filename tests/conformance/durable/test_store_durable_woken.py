@@ -199,7 +199,7 @@ def test_an_expired_job_says_whether_it_had_run(rig: Rig, kind, ran):
     later(rig, 11)
     record = rig.record("a")
     error = decode_error(record.error)
-    assert (error.kind, "may be done" in error.message, "no node" in error.message) == ("Expired", ran, not ran)
+    assert (error.kind, "may be done" in error.message, "not started" in error.message) == ("Expired", ran, not ran)
     assert timeline(record)[-1].error == record.error
 
 

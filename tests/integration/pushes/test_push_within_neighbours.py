@@ -47,9 +47,13 @@ def job(job_id, **options):
     return NewJob(job_id, "app.work", "q", b"\x80", **options)
 
 
+def prepare(url):
+    open_postgresql(url).close()
+
+
 @pytest.fixture
 def url():
-    with shared.database("postgresql", lambda url: open_postgresql(url).close()) as found:
+    with shared.database("postgresql", prepare) as found:
         with closing(callboard.connect(found)) as queue:  # the queues are known, but not to the test's own store
             queue.push(receipt.bind())
             queue.store.push([job("first")])

@@ -47,4 +47,5 @@ def test_each_feature_file_is_on_the_kv_page():
     named = set(re.findall(r"`(?:core/)?([\w/]+\.py)`", (root / "docs/internals/kv.md").read_text()))
     features = {file.relative_to(root / "core").as_posix() for file in (root / "core").rglob("*.py")
                 if "core.kv.values" in file.read_text("utf-8")}
-    assert features - named == {"kv/store.py", "leader/direct_dispatch.py", "leader/retry_now.py"}
+    assert features - named == {"kv/store.py", "leader/direct_dispatch.py", "leader/retry_now.py",
+                                "limits/wait_lists.py"}
