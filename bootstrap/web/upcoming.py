@@ -135,7 +135,8 @@ def _other_waits(snapshot: Snapshot, at: Callable[[float], str]) -> str:
                    key=lambda one: -one.waits.limit.jobs)
     keys = tuple(dict.fromkeys(key for one in keyed for key in one.waits.keys))
     limits = Waits(keys=keys, serial=any(one.waits.serial for one in keyed),
-                   tenants=any(one.waits.tenants for one in keyed)).limits
+                   tenants=any(one.waits.tenants for one in keyed),
+                   needs_slot=any(one.waits.needs_slot for one in keyed)).limits
     stop = next(filter(None, (describe_stop(snapshot, one, at) for one in keyed)), "")
     failed = ", some for one that failed" * any(one.waits.failed_flow for one in queues)
     age = snapshot.age(long_step_since_ms(snapshot.status, snapshot.now_ms))

@@ -11,7 +11,7 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.limits.wait_lists import SERIAL, TENANT, asked_ms_of, key_of_list
+from callboard.core.limits.wait_lists import SERIAL, TENANT, asked_ms_of, is_slot_list, key_of_list
 from callboard.core.monitoring.job_waits import waiting_since_ms
 from callboard.core.ports.operators import WAITING_MAX
 from callboard.core.records import JobState
@@ -60,6 +60,7 @@ class Waits:
         assigned_ms: The earliest assignment among `node`.
         serial: True if some of `limit` wait for a serial key.
         tenants: True if some of `limit` wait for their tenant's turn.
+        needs_slot: True if some of `limit` take their key only with a free slot, and may lack either.
     """
 
     slot: Wait = field(default_factory=Wait)
@@ -71,6 +72,7 @@ class Waits:
     assigned_ms: int | None = None
     serial: bool = False
     tenants: bool = False
+    needs_slot: bool = False
 
     @property
     def jobs(self) -> int:
@@ -101,7 +103,7 @@ class Waits:
     def limits(self) -> str:
         """The text that follows "they wait for", for the jobs in `limit`."""
         keys = self.keys[0] + " and other keys" * (len(self.keys) > 1) if self.keys else ""
-        reasons = keys, "a serial key" * self.serial, "a tenant's turn" * self.tenants
+        reasons = "a slot" * self.needs_slot, keys, "a serial key" * self.serial, "a tenant's turn" * self.tenants
         return " or ".join(filter(None, reasons)) or "a limit"
 
 
@@ -210,6 +212,7 @@ class _WaitLists:
         self._keys: dict[str, Counter[str]] = {}
         self._serial: set[str] = set()
         self._tenants: set[str] = set()
+        self._needs_slot: set[str] = set()
         for wait_list, head in seen.heads.items():
             if wait_list.startswith(FOR_ADMISSION):
                 self._add_list(wait_list, head)
@@ -225,6 +228,8 @@ class _WaitLists:
                 self._serial.add(one.queue)
             elif wait_list.startswith(TENANT):
                 self._tenants.add(one.queue)
+            elif is_slot_list(wait_list):
+                self._needs_slot.add(one.queue)
             if key is not None:
                 self._keys.setdefault(one.queue, Counter())[key] += 1
 
@@ -235,7 +240,7 @@ class _WaitLists:
         keys = self._keys.get(queue, Counter()).most_common(KEYS_MAX)
         slot = Wait(counts.ready, earliest(one.due_ms for one in heads.get(queue, ()))) if counts.ready else Wait()
         return Waits(slot, self._limit(counts, step), step, tuple(key for key, _ in keys), next(failed, ""),
-                     serial=queue in self._serial, tenants=queue in self._tenants)
+                     serial=queue in self._serial, tenants=queue in self._tenants, needs_slot=queue in self._needs_slot)
 
     def _untimed(self, counts: QueueCounts) -> int | None:
         """Count the jobs that wait for other jobs or admission, by subtraction. None if too many wait for a time."""

@@ -18,6 +18,7 @@ from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.start_permits import take_permits
 from callboard.core.limits.wait_reason import WaitingJob, describe_wait
 from callboard.core.monitoring.demand import demand
+from callboard.core.monitoring.waits import read_waits
 from callboard.core.records import JobState, KeyLimit, OutcomeKind, PoolReport, QueueLimits, QueueShare
 
 if TYPE_CHECKING:
@@ -307,11 +308,12 @@ def test_a_job_that_cannot_return_to_a_wait_list_stays_ready(rig: Rig, ends, mon
     assert rig.record("keyed0").state is JobState.READY
 
 
-def test_why_says_that_a_job_in_a_slot_list_holds_no_key(rig: Rig):
+def test_why_and_status_say_that_a_job_in_a_slot_list_holds_no_key(rig: Rig):
     stalled(rig, 3)
     waiting = rig.record("sync0")
     _, sentence = describe_wait(WaitingJob(waiting.list_name, waiting.position, rig.store.key_limits(), 0), 0)
     assert sentence.startswith("it needs a free slot in queue q and capacity under key api (3 at once) together")
+    assert read_waits(rig.store, rig.store.counts(), rig.store.store_now_ms())["q"].limits == "a slot or api"
 
 
 def test_autoscalers_see_the_jobs_that_wait_only_for_slots(rig: Rig):
