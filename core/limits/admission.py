@@ -84,6 +84,7 @@ class Admission:
         self.free_slots = FreeSlots()
         self._checks = HolderChecks()
         self._passed_on: dict[str, int] = {}  # by wait list: jobs that its last read only moved to other lists
+        self._batch_sizes: dict[str, int] = {}  # by queue, for as long as tenants wait there
         self.has_deferred = False
         """True if this round has deferred a tenant's list, so that another tenant may get its slots."""
         self.reservations = Reservations()
@@ -161,6 +162,8 @@ class Admission:
         self.serial.evict(lambda: {spec.serial for spec in specs if spec.serial})
         if not self.waiting.of_key or len(self._emptied) > _QUEUES_MAX:
             self._emptied.clear()
+        for queue in self._batch_sizes.keys() - set(self.waiting.queues_awaited):
+            del self._batch_sizes[queue]
         shares = self.waiting.queue_shares
         if len(shares) > _QUEUES_MAX:
             for queue in shares.keys() - self._of_queue.keys() - set(self.waiting.queues_awaited):
@@ -533,7 +536,21 @@ class Admission:
         """Return the next wait lists of tenants with job counts, of the queues where keys go first, or the others."""
         return [turn for queue, shares in self.waiting.queue_shares.items()
                 if shares.waiting and self.free_slots.keys_go_first(queue) == after_keys
-                for turn in shares.turns(self.waiting.lengths, self._tenant_room(queue)).items()]
+                for turn in shares.turns(self.waiting.lengths, self._next_batch(queue)).items()]
+
+    def _next_batch(self, queue: str) -> int:
+        """Return how many of the tenants' jobs this round admits: first one for each slot, then twice as many.
+
+        Jobs that are admitted together start in the order of their pushes. In one batch, small backlogs of brief jobs
+        would not take turns.
+        """
+        room = self._tenant_room(queue)
+        if not self.free_slots.is_surveyed(queue):
+            return room
+        batch = max(self._batch_sizes.get(queue, 1), self._slots.get(queue, 1))
+        if room >= batch:
+            self._batch_sizes[queue] = 2 * batch
+        return min(room, batch)
 
     def _tenant_room(self, queue: str) -> int:
         """Return how many of a queue's jobs may be admitted from its tenants' lists."""

@@ -106,6 +106,7 @@ def test_tenants_get_the_capacity_that_pools_prefetch_and_share_it_equally(rig: 
     cluster.scale(q=2, prefetch=38)
     cluster.wait()
     assert Counter(job_id[0] for job_id in cluster.running) == {"a": 20, "b": 20}
+    assert cluster.started.index("b2") < cluster.started.index("a8"), "the first of them take turns"
 
 
 def test_new_slots_are_filled_although_no_job_ends(rig: Rig):
