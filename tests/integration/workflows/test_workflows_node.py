@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 from contextlib import nullcontext
@@ -103,13 +104,13 @@ def test_a_workflow_s_own_job_needs_no_node(place, jobs):
 
 
 @pytest.mark.slow
-def test_the_page_of_a_job_says_its_key_and_when_that_has_room(place, jobs):
+def test_the_page_of_a_job_says_its_key_and_when_that_has_room(place, jobs, tmp_path):
     client = place.client
+    os.mkfifo(pipe := tmp_path / "pipe")  # the first job holds its key until this is read
     with place.node("--node-id", "n1", app="flows_app") as node, board(place) as url:
         node.wait_event("dispatcher.term_begun")
-        client.pause("default")
         client.limit_key("hourly", running=None, rate=1, per=3_600)
-        _, second = client.queue.push_many([jobs.by_turns.bind("x"), jobs.by_turns.bind("x")])
+        _, second = client.queue.push_many([jobs.by_turns.bind(str(path)) for path in (pipe, tmp_path / "x")])
         for _ in range(2):
             last = client.queue.push(jobs.fetch.bind(1), limit="hourly")
 
@@ -117,5 +118,6 @@ def test_the_page_of_a_job_says_its_key_and_when_that_has_room(place, jobs):
             eventually(lambda: text in ask(f"{url}job?id={job_id}")[2], 20, f"{text!r} on the page of the job")
 
         says(second, "<h1>Key one lets 1 run at once, and is at that limit; 0 wait before it.</h1>")
-        says(last, "Key hourly lets 1 begin in 3600 s; admitted jobs use that capacity")
+        assert pipe.read_text() == "+\n-\n"
+        says(last, "Key hourly lets 1 begin in 3600 s; the next one begins in")
         assert "key hourly lets 1 begin" in place.ok("why", last)
